@@ -1,0 +1,171 @@
+"""The processes of a case, and how to wait for what they do."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import subprocess
+import threading
+import time
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import TypeVar
+
+from judge import Line, Record, parse
+
+T = TypeVar("T")
+
+PATIENCE = 40.0
+"""Seconds after which something that should have come at once counts as missing."""
+
+interrupted = threading.Event()
+
+
+class Failed(Exception):
+    """A case did not go as it must."""
+
+
+class Lacks(Exception):
+    """The language does not have what a case is about."""
+
+
+def expect(holds: object, otherwise: str) -> None:
+    if not holds:
+        raise Failed(otherwise)
+
+
+def pause(seconds: float) -> None:
+    if interrupted.wait(max(seconds, 0)):
+        raise Failed("interrupted")
+
+
+def until(what: str, look: Callable[[], T | None], longer: float = 0) -> T:
+    """Waits until `look` gives something true."""
+    end = time.monotonic() + PATIENCE + longer
+    while not (found := look()):
+        expect(time.monotonic() < end, f"waited {PATIENCE + longer:.0f} s in vain until {what}")
+        pause(0.05)
+    return found
+
+
+class Process:
+    """A child in a process group of its own, whose output goes to files."""
+
+    def __init__(self, name: str, words: Sequence[str], env: Mapping[str, str], home: Path) -> None:
+        self.name = name
+        self.freezes: list[float] = []
+        self.killed: float | None = None
+        self.out, self._err = home / f"{name}.out", home / f"{name}.err"
+        with self.out.open("wb") as out, self._err.open("wb") as err:
+            self._child = subprocess.Popen(
+                words,
+                env=env,
+                stdin=subprocess.DEVNULL,
+                stdout=out,
+                stderr=err,
+                start_new_session=True,
+            )
+        self.pid = self._child.pid
+
+    def code(self) -> int | None:
+        """The exit code, or minus the signal. The child is not reaped, so its id stays its own."""
+        if self._child.returncode is not None:
+            return self._child.returncode
+        ended = os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+        if ended is None:
+            return None
+        return ended.si_status if ended.si_code == os.CLD_EXITED else -ended.si_status
+
+    def ends(self, code: int | None = None) -> None:
+        until(f"{self.name} ends", lambda: self.code() is not None)
+        expect(code in (None, self.code()), f"{self.name} ended with {self.code()}, not {code}")
+
+    def errors(self) -> str:
+        return self._err.read_text(errors="replace")
+
+    def _send(self, number: signal.Signals) -> float:
+        sent = time.time()
+        os.kill(self.pid, number)
+        return sent
+
+    def terminate(self) -> float:
+        return self._send(signal.SIGTERM)
+
+    def kill(self) -> float:
+        self.killed = self._send(signal.SIGKILL)
+        return self.killed
+
+    def freeze(self) -> float:
+        self.freezes.append(self._send(signal.SIGSTOP))
+        return self.freezes[-1]
+
+    def thaw(self) -> float:
+        return self._send(signal.SIGCONT)
+
+    def status(self, field: str) -> str:
+        """A field of `/proc/PID/status`."""
+        lines = Path(f"/proc/{self.pid}/status").read_text().splitlines()
+        return next(line.split()[1] for line in lines if line.startswith(f"{field}:"))
+
+    def doomed(self) -> bool:
+        """Whether SIGKILL has reached it, also if it has not had the processor to die yet."""
+        pending = int(self.status("ShdPnd"), 16) | int(self.status("SigPnd"), 16)
+        return bool(pending >> (signal.SIGKILL - 1) & 1) or self.code() == -signal.SIGKILL
+
+    def forks(self) -> int:
+        """How many other processes of its group live."""
+        count = 0
+        for stat in Path("/proc").glob("[0-9]*/stat"):
+            with contextlib.suppress(OSError, ValueError):
+                state, _, group = stat.read_text().rpartition(")")[2].split()[:3]
+                other = int(stat.parent.name) != self.pid
+                count += other and int(group) == self.pid and state != "Z"
+        return count
+
+    def remove(self) -> None:
+        if self.code() is None and self.killed is None:
+            self.killed = time.time()
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(self.pid, signal.SIGKILL)
+        self._child.wait()
+
+
+class Worker(Process):
+    """A worker of the language under test."""
+
+    def __init__(self, name: str, words: Sequence[str], env: Mapping[str, str], home: Path) -> None:
+        super().__init__(name, words, env, home)
+        self._lines: list[Line] = []
+        self._read = 0
+
+    def lines(self, word: str | None = None, after: float = 0) -> list[Line]:
+        with self.out.open("rb") as out:
+            out.seek(self._read)
+            whole, end, _ = out.read().rpartition(b"\n")
+        self._read += len(whole + end)
+        self._lines += map(parse, (whole + end).decode(errors="replace").splitlines())
+        return [line for line in self._lines if word in (None, line.word) and line.at >= after]
+
+    def says(self, word: str, after: float = 0, count: int = 1) -> Line:
+        """Waits for the `count`th such line that is timed after `after`."""
+
+        def look() -> Line | None:
+            code, found = self.code(), self.lines(word, after)
+            if len(found) >= count:
+                return found[count - 1]
+            expect(code is None, f"{self.name} ended with {code} before it said `{word}`")
+            return None
+
+        return until(f"{self.name} says `{word}`", look, longer=max(after - time.time(), 0))
+
+    def never(self, word: str, because: str) -> None:
+        expect(not self.lines(word), f"{self.name} said `{word}`, although {because}")
+
+    def leaves(self) -> Line:
+        left = self.says("left")
+        self.ends(0)
+        return left
+
+    def record(self) -> Record:
+        return Record(self.name, self.lines(), self.freezes, self.killed)

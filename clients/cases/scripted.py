@@ -1,0 +1,142 @@
+"""A port that says what a case tells it to, also what no node would say."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import select
+import threading
+import time
+from collections.abc import Callable
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import parse_qsl, urlsplit
+
+from stage import PATH, Stage
+
+TOKEN = 2**62 + 1
+"""Neither 32 bits nor a double hold it."""
+PREFIX = "/behind/a/gateway"
+UNKNOWN = {"of_a_later_version": {"token": 1, "valid_ms": [None, '"}\n']}}
+
+
+class Request(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+    server: Scripted
+    query: dict[str, str]
+
+    def handle(self) -> None:
+        with contextlib.suppress(OSError):  # The worker may hang up at any time.
+            super().handle()
+
+    def route(self) -> None:
+        self.rfile.read(int(self.headers.get("Content-Length") or 0))
+        parts, port = urlsplit(self.path), self.server
+        self.query = dict(parse_qsl(parts.query))
+        candidate = f"{PREFIX}{PATH}/candidates/a"
+        routes = {
+            ("GET", f"{PREFIX}/v1"): port.on_can,
+            ("PUT", candidate): port.on_put,
+            ("POST", f"{candidate}/check"): port.on_check,
+            ("DELETE", candidate): port.on_delete,
+        }
+        port.asked.append((self.command, self.query))
+        if serve := routes.get((self.command, parts.path)):
+            serve(self)
+        else:
+            self.refuse(400, "no_route", f"{self.command} {self.path} is not in the script")
+
+    do_GET = do_PUT = do_POST = do_DELETE = route
+
+    def log_message(self, format: str, *args: object) -> None:
+        pass
+
+    def send(self, status: int, body: bytes, kind: str, missing: int = 0) -> None:
+        self.send_response(status)
+        self.send_header("Content-Type", kind)
+        self.send_header("Content-Length", str(len(body) + missing))
+        self.end_headers()
+        self.wfile.write(body)
+        self.close_connection |= missing > 0
+
+    def answer(self, **fields: object) -> None:
+        self.send(200, json.dumps({**fields, **UNKNOWN}).encode(), "application/json")
+
+    def refuse(self, status: int, code: str, detail: str = "the script says so") -> None:
+        words = {"title": code, "detail": detail, "next": "see the case", "code": code}
+        problem = {**words, "status": status, "retryable": status >= 500, **UNKNOWN}
+        self.send(status, json.dumps(problem).encode(), "application/problem+json")
+
+    def grant(self, seconds: float, token: int = TOKEN, **more: object) -> None:
+        ttl = round(self.server.ttl * 1000)
+        self.answer(leads=True, token=token, valid_ms=round(seconds * 1000), ttl_ms=ttl, **more)
+
+    def deny(self) -> None:
+        self.answer(leads=False, token=None, valid_ms=0)
+
+    def begin(self) -> None:
+        """Begins the answer to a PUT."""
+        self.close_connection = True
+        self.send_response(200)
+        self.send_header("Content-Type", "application/x-ndjson")
+        self.send_header("Transfer-Encoding", "chunked")
+        self.end_headers()
+        self.say("contends", ttl_ms=round(self.server.ttl * 1000), position=0)
+
+    def chunk(self, data: bytes) -> None:
+        self.wfile.write(b"%x\r\n%b\r\n" % (len(data), data))
+
+    def say(self, event: str, **fields: object) -> None:
+        """Sends a line in two halves."""
+        line = json.dumps({"event": event, **fields, **UNKNOWN}).encode() + b"\n"
+        self.chunk(line[:25])
+        time.sleep(0.02)
+        self.chunk(line[25:])
+
+    def goes_on(self, seconds: float = 0.25) -> bool:
+        """Waits, and says whether the worker still listens."""
+        return not select.select([self.connection], [], [], seconds)[0]
+
+    def elect(self, ends: Callable[[], object] = lambda: False) -> None:
+        """Answers a PUT with a tenure that is renewed until the worker releases or `ends`."""
+        released = self.server.count("DELETE")
+        self.begin()
+        self.say("of_a_later_version", token=TOKEN + 1)
+        self.say("elected", token=TOKEN)
+        self.server.has_elected = True
+        while not ends() and self.goes_on():
+            if self.server.count("DELETE") > released:
+                self.say("left")
+                self.chunk(b"")
+                return
+            self.say("renewed", token=TOKEN)
+
+
+class Scripted(ThreadingHTTPServer):
+    """Elects the candidate `a` until a case puts something else into an `on_` field."""
+
+    def __init__(self, stage: Stage, ttl: float) -> None:
+        super().__init__(("127.0.0.1", 0), Request)
+        self.ttl, self.has_elected = ttl, False
+        self.url = f"http://127.0.0.1:{self.server_port}{PREFIX}"
+        self.asked: list[tuple[str, dict[str, str]]] = []
+        can = ["candidates", "pid", "hang_ms", "wait_ms", "slot", "resume", "of_a_later_version"]
+        self.on_can: Callable[[Request], None] = lambda r: r.answer(version="9.0.0", can=can)
+        self.on_put: Callable[[Request], None] = Request.elect
+        self.on_check: Callable[[Request], None] = lambda r: r.grant(0.9 * ttl)
+        self.on_delete: Callable[[Request], None] = lambda r: r.answer(left=True)
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+        stage.cleanup.callback(self.server_close)
+        stage.cleanup.callback(self.shutdown)
+
+    def count(self, method: str) -> int:
+        return sum(asked == method for asked, _ in self.asked)
+
+    def queries(self, method: str) -> list[dict[str, str]]:
+        return [query for asked, query in self.asked if asked == method]
+
+
+def in_turn(*steps: Callable[[Request], None]) -> Callable[[Request], None]:
+    """Answers each request with the next step, and all later ones with the last."""
+    first = iter(steps)
+    return lambda request: next(first, steps[-1])(request)

@@ -1,0 +1,222 @@
+"""What one case plays on: its own nodes, workers and directory."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import json
+import os
+import socket
+import ssl
+import sys
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from processes import PATIENCE, Process, Worker, expect, until
+
+HERE = Path(__file__).resolve().parent
+ELECTION = "cases/e"
+"""The slash has to be encoded in a path."""
+PATH = "/v1/elections/cases%2Fe"
+
+# Leases, in seconds.
+SHORT = 3.0
+"""For a case that waits until a lease runs out."""
+STEADY = 8.0
+"""For a case in which a tenure has to outlast a fault, on a busy machine too."""
+LONG = 4 * PATIENCE
+"""Cannot run out while a case waits: what happens under it has happened "at once"."""
+
+
+@dataclass(frozen=True)
+class Language:
+    name: str
+    worker: Sequence[str]
+    forks: bool = False
+    can_block: bool = False
+    """`--busy-ms` stops its whole runtime."""
+    has_timer: bool = False
+    """It must have `--kill`."""
+    thread_per_body: bool = False
+
+
+@dataclass(frozen=True)
+class Case:
+    number: int
+    name: str
+    play: Callable[[Stage], None]
+
+
+CASES: list[Case] = []
+
+
+def case(number: int, name: str) -> Callable[[Callable[[Stage], None]], None]:
+    return lambda play: CASES.append(Case(number, name, play))
+
+
+class Port:
+    """An HTTP port, with the process that serves it."""
+
+    def __init__(self, number: int, start: Callable[[], Process]) -> None:
+        self.number, self._start = number, start
+        self.tls: ssl.SSLContext | None = None
+        self.headers = {"Content-Type": "application/json"}
+        self.process: Process
+
+    @property
+    def url(self) -> str:
+        return f"{'https' if self.tls else 'http'}://127.0.0.1:{self.number}"
+
+    def start(self) -> Port:
+        self.process = self._start()
+        return self
+
+    def ready(self) -> Port:
+        def look() -> bool:
+            expect(self.process.code() is None, f"{self.process.name} has ended")
+            return self.ask("GET", "/readyz")[0] == 200
+
+        until(f"{self.process.name} is ready", look)
+        return self
+
+    def connect(self) -> http.client.HTTPConnection:
+        if self.tls:
+            return http.client.HTTPSConnection(
+                "127.0.0.1", self.number, timeout=PATIENCE, context=self.tls
+            )
+        return http.client.HTTPConnection("127.0.0.1", self.number, timeout=PATIENCE)
+
+    def ask(self, method: str, path: str, body: object = None) -> tuple[int, bytes]:
+        """The status is 0 when there is no answer."""
+        with contextlib.closing(self.connect()) as connection:
+            try:
+                text = None if body is None else json.dumps(body)
+                connection.request(method, path, text, self.headers)
+                answer = connection.getresponse()
+                return answer.status, answer.read()
+            except (OSError, http.client.HTTPException):
+                return 0, b""
+
+    def operate(self, operation: str, **fields: object) -> float:
+        asked = time.time()
+        status, body = self.ask("POST", f"{PATH}/{operation}", fields)
+        expect(status == 200, f"{operation} was answered with {status}: {body!r}")
+        return asked
+
+    def _election(self) -> dict[str, Any]:
+        status, body = self.ask("GET", PATH)
+        return dict(json.loads(body)) if status == 200 else {}
+
+    def leader(self) -> object:
+        return self._election().get("leader")
+
+    def waiting(self) -> list[str]:
+        return [candidate["id"] for candidate in self._election().get("waiting") or []]
+
+    def serves(self, worker: Worker) -> bool:
+        """Whether the worker leads through this port."""
+        return self.ask("GET", f"/leader?election=cases%2Fe&id={worker.name}")[0] == 200
+
+    def lists(self, worker: Worker) -> Worker:
+        """Waits until the worker stands in line."""
+
+        def look() -> bool:
+            expect(worker.code() is None, f"{worker.name} ended with {worker.code()}")
+            return worker.name.partition(".")[0] in self.waiting()
+
+        until(f"{worker.name} waits", look)
+        return worker
+
+    @contextlib.contextmanager
+    def held(self) -> Iterator[None]:
+        """Leads meanwhile, so that workers line up before the first of them begins."""
+        path = f"{PATH}/candidates/harness"
+        with contextlib.closing(self.connect()) as connection:
+            connection.request("PUT", f"{path}?ttl_ms={LONG * 1000:.0f}")
+            answer = connection.getresponse()
+            expect(answer.status == 200, f"the harness cannot contend: {answer.status}")
+            token = next(e["token"] for e in map(json.loads, answer) if e["event"] == "elected")
+            yield
+            self.ask("DELETE", f"{path}?token={token}")
+
+
+class Stage:
+    def __init__(self, language: Language, program: str, full: bool, home: Path) -> None:
+        self.language, self.program, self.full, self.home = language, program, full, home
+        self.processes: list[Process] = []
+        self.seen: list[str] = []
+        self.one_election = True
+        self.cleanup = contextlib.ExitStack()
+        self._env = {k: v for k, v in os.environ.items() if not k.startswith("TENURE_")}
+
+    def saw(self, what: str, seconds: float) -> None:
+        self.seen.append(f"{what} {seconds * 1000:.0f} ms")
+
+    def reserve(self) -> int:
+        """A port from the system. It stays bound, so nobody else gets it while its node is down."""
+        holder = self.cleanup.enter_context(socket.socket())
+        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        holder.bind(("127.0.0.1", 0))
+        return int(holder.getsockname()[1])
+
+    def _unique(self, name: str) -> str:
+        earlier = sum(process.name.partition(".")[0] == name for process in self.processes)
+        return f"{name}.{earlier + 1}" if earlier else name
+
+    def run(self, name: str, *words: str) -> Process:
+        self.processes.append(Process(self._unique(name), words, self._env, self.home))
+        return self.processes[-1]
+
+    def port(self, name: str, *words: str) -> Port:
+        """A command of the program that serves HTTP, not started yet."""
+        number = self.reserve()
+        line = (self.program, *words, "--http", f"127.0.0.1:{number}")
+        return Port(number, lambda: self.run(name, *line))
+
+    def planned(self, count: int, *flags: str) -> list[Port]:
+        """The nodes of a cluster, not started yet."""
+        names = [f"n{index + 1}" for index in range(count)]
+        peers = ",".join(f"{name}=127.0.0.1:{self.reserve()}" for name in names)
+        node = ("node", "--peers", peers, "--die-with-parent", str(os.getpid()), *flags)
+        return [self.port(n, *node, "--id", n, "--data-dir", str(self.home / n)) for n in names]
+
+    def nodes(self, count: int) -> list[Port]:
+        started = [node.start() for node in self.planned(count)]
+        return [node.ready() for node in started]
+
+    def node(self) -> Port:
+        return self.nodes(1)[0]
+
+    def proxy(self, target: Port) -> Port:
+        number = self.reserve()
+        words = (sys.executable, str(HERE / "proxy.py"), str(number), str(target.number))
+        return Port(number, lambda: self.run("proxy", *words)).start().ready()
+
+    def worker(
+        self,
+        name: str,
+        at: Port | str,
+        *flags: object,
+        ttl: float,
+        hang: float | None = None,
+        env: Mapping[str, str] | None = None,
+    ) -> Worker:
+        """Starts a worker under the id `name`. It may hang for a lease unless `hang` is given."""
+        times = ("--ttl-ms", round(ttl * 1000), "--hang-ms", round((hang or ttl) * 1000))
+        words = [str(w) for w in (*self.language.worker, ELECTION, "--id", name, *times, *flags)]
+        own = {"TENURE_HTTP": at if isinstance(at, str) else at.url, **(env or {})}
+        worker = Worker(self._unique(name), words, {**self._env, **own}, self.home)
+        self.processes.append(worker)
+        return worker
+
+    def workers(self) -> list[Worker]:
+        return [process for process in self.processes if isinstance(process, Worker)]
+
+    def close(self) -> None:
+        # Workers go last: while a node lives, the death of one would elect the next.
+        for process in sorted(self.processes, key=lambda process: isinstance(process, Worker)):
+            process.remove()
+        self.cleanup.close()

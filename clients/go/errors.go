@@ -1,0 +1,85 @@
+package tenure
+
+import (
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"slices"
+)
+
+var (
+	// ErrSkipped says that it is not this process's turn in [Try] or [Once].
+	ErrSkipped = errors.New("tenure: it is not this process's turn")
+	// ErrExpiring says that the lease was not renewed in time: a fifth of it is left at most.
+	ErrExpiring = errors.New("tenure: the lease is running out")
+	// ErrHandOver says that an operator wants another candidate to lead.
+	ErrHandOver = errors.New("tenure: the leadership is to be handed over")
+	// ErrLost says that this process does not lead any more.
+	ErrLost = errors.New("tenure: the leadership is over")
+)
+
+// A Problem is a port's refusal: what happened, why, and what to do next.
+type Problem struct {
+	Status    int    `json:"-"`
+	Code      string `json:"code"` // stable; see `tenure explain CODE`
+	Title     string `json:"title"`
+	Detail    string `json:"detail"`
+	Next      string `json:"next"`
+	Retryable bool   `json:"retryable"`
+}
+
+func (p *Problem) Error() string {
+	return fmt.Sprintf("tenure: %s: %s; %s", p.Title, p.Detail, p.Next)
+}
+
+// problemOf also has words for an answer of something that stands before the port.
+func problemOf(answer *http.Response) *Problem {
+	p := &Problem{Status: answer.StatusCode}
+	if json.NewDecoder(io.LimitReader(answer.Body, longestLine)).Decode(p) != nil || p.Code == "" {
+		p.Code, p.Title = "other", fmt.Sprintf("%s answers %d", answer.Request.URL.Host, p.Status)
+		p.Detail, p.Next = "that is no answer of Tenure", "check the address, and what stands between"
+		p.Retryable = p.Status == http.StatusRequestTimeout || p.Status == http.StatusTooManyRequests
+	}
+	return p
+}
+
+func hasCode(err error, codes ...string) bool {
+	var p *Problem
+	return errors.As(err, &p) && slices.Contains(codes, p.Code)
+}
+
+// final marks an error that another try would only repeat.
+type final struct{ error }
+
+func (f final) Unwrap() error { return f.error }
+
+// unknownOutcome marks the failure of a request that the port may have carried out.
+type unknownOutcome struct{ error }
+
+func (u unknownOutcome) Unwrap() error { return u.error }
+
+func isFinal(err error) bool {
+	var p *Problem
+	if errors.As(err, &p) {
+		return !p.Retryable && p.Status < 500 && !hasCode(p, "duplicate", "banned")
+	}
+	return errors.As(err, new(final))
+}
+
+// explain says what to do about a connection that failed at host.
+func explain(host string, err error) error {
+	var alert *net.OpError
+	switch {
+	case errors.As(err, new(*tls.CertificateVerificationError)):
+		return final{fmt.Errorf("tenure: the certificate of %s cannot be trusted: %w; name its CA in TENURE_HTTP_CA, and use a name that it lists", host, err)}
+	case errors.Is(err, http.ErrSchemeMismatch):
+		return final{fmt.Errorf("tenure: %s does not encrypt: write http://, or start it with --http-certs", host)}
+	case errors.As(err, &alert) && alert.Op == "remote error" && alert.Err.Error() != "tls: internal error":
+		return final{fmt.Errorf("tenure: %s refuses the connection: %w; name a certificate of its CA in TENURE_HTTP_CERT and TENURE_HTTP_KEY", host, err)}
+	}
+	return fmt.Errorf("%s: %w", host, err)
+}

@@ -1,0 +1,120 @@
+// The worker for the shared cases; clients/cases/README.md describes it.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"tenure.example/tenure"
+)
+
+var (
+	id        = flag.String("id", "", "the candidate's id")
+	ttl       = flag.Int("ttl-ms", 0, "the lease")
+	hang      = flag.Int("hang-ms", 0, "for how long it may hang")
+	step      = flag.Int("step-ms", 50, "the length of a step")
+	steps     = flag.Int("steps", 0, "return after so many steps")
+	rude      = flag.Bool("rude", false, "finish each step, whatever the body is told")
+	busy      = flag.Int("busy-ms", 0, "sleep rudely after the third step")
+	elections = flag.Int("elections", 0, "contend for so many elections at once")
+	kill      = flag.Bool("kill", false, "use the kernel's timer")
+	try       = flag.Bool("try", false, "do not wait")
+	slot      = flag.String("slot", "", "run once for this slot")
+)
+
+func ms(n int) time.Duration { return time.Duration(n) * time.Millisecond }
+
+func say(word string, token uint64, at time.Time) {
+	if *elections == 0 || word == "elected" || word == "over" {
+		fmt.Println(word, token, at.UnixNano())
+	}
+}
+
+func body(ctx context.Context, l *tenure.Leadership) error {
+	say("elected", l.Token, time.Now())
+	defer func() { say("over", l.Token, time.Now()) }()
+	told := ctx.Done()
+	if *rude {
+		told = nil
+	}
+	for done := 1; ; done++ {
+		at := time.Now()
+		if err := l.Check(); err != nil {
+			return err
+		}
+		say("work", l.Token, at)
+		select {
+		case <-time.After(ms(*step)):
+		case <-told:
+		}
+		if done == 3 && *busy > 0 {
+			time.Sleep(ms(*busy))
+			*busy = 0
+		}
+		if ctx.Err() != nil || done == *steps {
+			return ctx.Err()
+		}
+	}
+}
+
+func campaign(ctx context.Context, election string) error {
+	var options []tenure.Option
+	if *id != "" {
+		options = append(options, tenure.WithID(*id))
+	}
+	if *ttl != 0 {
+		options = append(options, tenure.WithTTL(ms(*ttl)))
+	}
+	if *hang != 0 {
+		options = append(options, tenure.WithHang(ms(*hang)))
+	}
+	if *kill {
+		options = append(options, tenure.WithKill())
+	}
+	switch {
+	case *slot != "":
+		return tenure.Once(ctx, election, *slot, body, options...)
+	case *try:
+		return tenure.Try(ctx, election, body, options...)
+	}
+	return tenure.Lead(ctx, election, body, options...)
+}
+
+func main() {
+	if len(os.Args) < 2 {
+		fmt.Fprintln(os.Stderr, "usage: worker ELECTION [FLAG...]")
+		os.Exit(2)
+	}
+	flag.CommandLine.Parse(os.Args[2:])
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
+	defer stop()
+	say("started", 0, time.Now())
+
+	results := make(chan error)
+	for i := range max(*elections, 1) {
+		election := os.Args[1]
+		if *elections > 0 {
+			election = fmt.Sprint(election, "-", i)
+		}
+		go func() { results <- campaign(ctx, election) }()
+	}
+	for range max(*elections, 1) {
+		switch err := <-results; {
+		case errors.Is(err, tenure.ErrSkipped):
+			say("skipped", 0, time.Now())
+		case errors.Is(err, errors.ErrUnsupported):
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(3)
+		case err != nil && !errors.Is(err, context.Canceled):
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+	}
+	say("left", 0, time.Now())
+}

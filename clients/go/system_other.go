@@ -1,0 +1,41 @@
+//go:build !linux
+
+package tenure
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+)
+
+var clock = struct {
+	sync.Mutex
+	read    time.Time
+	elapsed time.Duration
+}{read: time.Now()}
+
+// now goes on while the machine sleeps. The monotonic clock may not, so a leap of the wall clock
+// ahead of it counts as sleep. A clock that was only set ends a lease early, which is safe.
+func now() time.Duration {
+	clock.Lock()
+	defer clock.Unlock()
+	t := time.Now()
+	step := t.Sub(clock.read)
+	if wall := t.Round(0).Sub(clock.read.Round(0)); wall > step+20*time.Millisecond {
+		step = wall
+	}
+	clock.read, clock.elapsed = t, clock.elapsed+step
+	return clock.elapsed
+}
+
+func thisProcess() (pid, started string, ok bool) { return "", "", false }
+
+type killTimer struct{}
+
+func newKillTimer() (*killTimer, error) {
+	return nil, fmt.Errorf("tenure: WithKill is %w: it needs a timer of Linux; leave it out on this system", errors.ErrUnsupported)
+}
+
+func (*killTimer) set(time.Duration) {}
+func (*killTimer) close()            {}
