@@ -1,0 +1,66 @@
+/** Tokens and certificates, from files as people save them. */
+
+import { readFileSync } from 'node:fs';
+import { createSecureContext } from 'node:tls';
+import { badOption, wordsOf } from './errors.js';
+import type { ConnectOptions } from './options.js';
+
+export interface Credentials {
+  headers: Record<string, string>;
+  tls: { ca?: string; cert?: string; key?: string };
+}
+
+/** The path stays out of the message: it may be the secret itself, put where the name of its file belongs. */
+function text(path: string, what: string): string {
+  let bytes: Buffer;
+  try {
+    bytes = readFileSync(path);
+  } catch (error) {
+    const why = String((error as { code?: string }).code);
+    throw badOption(`cannot read ${what}`, why, 'give the path of a file that this user may read');
+  }
+  const isWhole = bytes.length % 2 === 0;
+  if (isWhole && bytes[0] === 0xfe && bytes[1] === 0xff) bytes.swap16();
+  const decoded = bytes.toString(bytes[0] === 0xff && bytes[1] === 0xfe ? 'utf16le' : 'utf8');
+  // To `trim`, a byte-order mark is a blank.
+  const lines = decoded.split(/[\r\n]+/).map((line) => line.trim());
+  return lines.filter(Boolean).join('\n');
+}
+
+function bearer({ token, tokenFile = process.env.TENURE_HTTP_TOKEN_FILE }: ConnectOptions): Record<string, string> {
+  if (!token && !tokenFile) return {};
+  const lines = (token || text(tokenFile ?? '', 'the token (tokenFile, TENURE_HTTP_TOKEN_FILE)')).trim().split('\n');
+  // A token that stands alone may begin as a comment does.
+  const secret = lines.filter((line) => lines.length === 1 || !line.startsWith('#')).join('\n');
+  if (!/^[!-~]+$/.test(secret)) {
+    throw badOption('the token cannot be sent', 'it is not one word of ASCII', "copy the port's --http-token-file");
+  }
+  return { authorization: `Bearer ${secret}` };
+}
+
+function pem(path: string, what: string): string {
+  const found = text(path, what);
+  if (found.includes('-----BEGIN ')) return `${found}\n`;
+  throw badOption(`cannot use ${what}`, `${path} is not in PEM`, 'name a file with a line -----BEGIN ...');
+}
+
+function certificates(options: ConnectOptions): Credentials['tls'] {
+  const { env } = process;
+  const { caFile = env.TENURE_HTTP_CA, certFile = env.TENURE_HTTP_CERT, keyFile = env.TENURE_HTTP_KEY } = options;
+  const trust = caFile ? { ca: pem(caFile, 'the CA (caFile, TENURE_HTTP_CA)') } : {};
+  if (!certFile && !keyFile) return trust;
+  const own = {
+    cert: pem(certFile ?? '', 'the client certificate (certFile, TENURE_HTTP_CERT)'),
+    key: pem(keyFile || (certFile ?? ''), 'the key (keyFile, TENURE_HTTP_KEY)'),
+  };
+  try {
+    createSecureContext(own);
+  } catch (error) {
+    throw badOption('cannot use the client certificate', wordsOf(error), 'name its own key, without a password');
+  }
+  return { ...trust, ...own };
+}
+
+export function readCredentials(options: ConnectOptions, isSecure: boolean): Credentials {
+  return { headers: bearer(options), tls: isSecure ? certificates(options) : {} };
+}

@@ -1,0 +1,9 @@
+/** Leader election with Tenure: `lead` runs a function in one process of many. */
+
+export { type Body, lead, type Outcome, tryLead } from './campaign.js';
+export { Refused, Stopped, type StopReason, Unavailable } from './errors.js';
+export type { Leadership } from './leadership.js';
+export { type LocalNode, type LocalOptions, local } from './local.js';
+export { leader, observe } from './observe.js';
+export type { ConnectOptions, LeadOptions, TryOptions } from './options.js';
+export type { ElectionEvent, Leader } from './port.js';

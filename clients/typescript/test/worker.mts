@@ -1,0 +1,76 @@
+/** The worker of the shared cases in clients/cases. */
+
+import { writeSync } from 'node:fs';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { parseArgs } from 'node:util';
+import { type Leadership, lead, tryLead } from 'tenure';
+
+const [text, flag] = [{ type: 'string' }, { type: 'boolean' }] as const;
+const { values, positionals } = parseArgs({
+  allowPositionals: true,
+  options: {
+    ...{ id: text, 'ttl-ms': text, 'hang-ms': text, 'step-ms': text, steps: text, 'busy-ms': text },
+    ...{ elections: text, slot: text, rude: flag, fork: flag, kill: flag, try: flag },
+  },
+});
+const number = (given: string | undefined) => (given === undefined ? undefined : Number(given));
+const [election = ''] = positionals;
+const count = number(values.elections);
+let busyMs = number(values['busy-ms']);
+
+/** The wall clock in nanoseconds. `Date.now` is too coarse to order the lines of two workers. */
+const origin = (() => {
+  for (;;) {
+    const [before, first, second] = [process.hrtime.bigint(), Date.now(), Date.now()];
+    const isSharp = process.hrtime.bigint() - before < 20_000n;
+    if (second !== first && isSharp) return BigInt(second) * 1_000_000n - before;
+  }
+})();
+const nanos = () => origin + process.hrtime.bigint();
+const say = (word: string, token = 0n, at = nanos()) => writeSync(1, `${word} ${token} ${at}\n`);
+
+async function body({ token, signal, check }: Leadership): Promise<void> {
+  say('elected', token);
+  try {
+    for (let step = 1; step <= (number(values.steps) ?? Number.POSITIVE_INFINITY) && !signal.aborted; step += 1) {
+      const at = nanos();
+      if (!check()) return;
+      if (count === undefined) say('work', token, at);
+      if (step === 3 && busyMs !== undefined) {
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, busyMs);
+        busyMs = undefined;
+      }
+      await sleep(number(values['step-ms']) ?? 50, undefined, values.rude ? {} : { signal });
+    }
+  } finally {
+    say('over', token);
+  }
+}
+
+if (values.kill || values.fork) {
+  console.error(values.kill ? 'Node cannot set a timer of the kernel: use `tenure run`' : 'Node cannot fork');
+  process.exit(3);
+}
+const stop = new AbortController();
+process.on('SIGTERM', () => stop.abort());
+say('started');
+const options = {
+  id: values.id,
+  ttlMs: number(values['ttl-ms']),
+  hangMs: number(values['hang-ms']),
+  signal: stop.signal,
+};
+try {
+  if (values.try || values.slot !== undefined) {
+    const { status } = await tryLead(election, body, { ...options, slot: values.slot });
+    if (status === 'skipped') say('skipped');
+  } else {
+    const names = count === undefined ? [election] : Array.from({ length: count }, (_, at) => `${election}-${at}`);
+    await Promise.all(names.map((name) => lead(name, body, options)));
+  }
+  say('left');
+} catch (error) {
+  console.error((error as Error).message);
+  process.exitCode = 1;
+  stop.abort();
+}
