@@ -1,0 +1,12 @@
+package tenure;
+
+/**
+ * The work of a leader. It runs in a thread of its own, which is interrupted when it must stop.
+ *
+ * @param <E> what it throws besides
+ */
+@FunctionalInterface
+public interface Body<E extends Exception> {
+    /** Works while {@link Leadership#check()} is true. Nothing that it started may act after it has returned. */
+    void run(Leadership leadership) throws E, InterruptedException;
+}

@@ -1,0 +1,153 @@
+package tenure;
+
+import java.util.Objects;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
+import java.util.concurrent.atomic.AtomicReference;
+
+/**
+ * One candidate of one election. It runs one body at a time, and any thread may close it.
+ *
+ * <p>To interrupt a thread that waits in one of its methods stops the body, too. That method throws {@link
+ * InterruptedException} once the body has returned and leadership is released.
+ */
+public final class Campaign implements AutoCloseable {
+    private final Object lock = new Object();
+    private final Ports ports;
+    private final String election;
+    private final String id;
+    private final Options options;
+    private Contest contest;
+    private boolean closed;
+
+    Campaign(Ports ports, String election, String id, Options options) {
+        this.ports = ports;
+        this.election = election;
+        this.id = id;
+        this.options = options;
+    }
+
+    /** The name under which it contends. */
+    public String id() {
+        return id;
+    }
+
+    /**
+     * Runs the body whenever this candidate leads, until the body has finished or the campaign is closed. A body that
+     * was told to stop has not finished, and runs again when this candidate next leads.
+     *
+     * @throws E what the body threw without having been told to stop
+     * @throws TenureException if a port refuses for good; while none answers, it keeps trying
+     */
+    public <E extends Exception> Outcome lead(Body<E> body) throws E, InterruptedException {
+        return Campaign.<E>await(begin(body, false, null));
+    }
+
+    /** As {@link #lead}, and gives the result of the run that finished; nothing if the campaign was closed before. */
+    public <T, E extends Exception> Optional<T> call(Task<T, E> task) throws E, InterruptedException {
+        var result = new AtomicReference<T>();
+        Outcome outcome = this.<E>lead(leadership -> result.set(task.run(leadership)));
+        return outcome == Outcome.FINISHED ? Optional.ofNullable(result.get()) : Optional.empty();
+    }
+
+    /**
+     * As {@link #lead}, without a thread that waits; it does not keep the JVM alive. The future completes after the
+     * release. To cancel it stops the body without waiting.
+     */
+    public CompletableFuture<Outcome> start(Body<?> body) {
+        Contest begun = begin(body, false, null);
+        if (begun == null) {
+            return CompletableFuture.completedFuture(Outcome.STOPPED);
+        }
+        // What the application chains to the future must not run on the loop.
+        var future = begun.end()
+                .whenCompleteAsync((outcome, error) -> {}, work -> Loop.thread("tenure-end", work).start());
+        future.whenComplete((outcome, error) -> begun.stop());
+        return future;
+    }
+
+    /**
+     * Runs the body once if nobody else leads.
+     *
+     * @throws TenureException also if no port has answered for one lease: unknown is not {@link Outcome#SKIPPED}
+     */
+    public <E extends Exception> Outcome tryLead(Body<E> body) throws E, InterruptedException {
+        return Campaign.<E>await(begin(body, true, null));
+    }
+
+    /**
+     * As {@link #tryLead}, unless a candidate has had this slot or a later one. Slots compare byte by byte. The store
+     * records the slot before the body starts, so the body runs at most once for it.
+     */
+    public <E extends Exception> Outcome oncePer(String slot, Body<E> body) throws E, InterruptedException {
+        return Campaign.<E>await(begin(body, true, Objects.requireNonNull(slot, "slot")));
+    }
+
+    /**
+     * Tells the body to stop, waits until it has returned, and releases. It does not wait for a body that has itself
+     * called this method or {@link System#exit}.
+     */
+    @Override
+    public void close() {
+        Contest last;
+        synchronized (lock) {
+            closed = true;
+            last = contest;
+        }
+        if (last != null) {
+            stop(last);
+        }
+    }
+
+    private Contest begin(Body<?> body, boolean once, String slot) {
+        Objects.requireNonNull(body, "body");
+        synchronized (lock) {
+            if (closed) {
+                return null;
+            }
+            if (contest != null && !contest.end().isDone()) {
+                throw new IllegalStateException(
+                        "this campaign for " + election + " has a body already: make another campaign");
+            }
+            contest = new Contest(ports, new Application(election, id, options, once, slot), body);
+            contest.start();
+            return contest;
+        }
+    }
+
+    @SuppressWarnings("unchecked") // Only a Body<E> can have thrown a checked exception.
+    private static <E extends Exception> Outcome await(Contest contest) throws E, InterruptedException {
+        try {
+            return contest == null ? Outcome.STOPPED : contest.end().get();
+        } catch (InterruptedException e) {
+            stop(contest);
+            throw e;
+        } catch (ExecutionException e) {
+            if (e.getCause() instanceof Error error) {
+                throw error;
+            }
+            throw (E) e.getCause();
+        }
+    }
+
+    private static void stop(Contest contest) {
+        contest.stop();
+        boolean interrupted = false;
+        var ended = contest.end().handle((outcome, error) -> null);
+        while (!ended.isDone() && !contest.bodyWaitsForCaller()) {
+            try {
+                ended.get(200, TimeUnit.MILLISECONDS);
+            } catch (InterruptedException e) {
+                interrupted = true;
+            } catch (ExecutionException | TimeoutException e) {
+                continue; // The body may have called System.exit meanwhile.
+            }
+        }
+        if (interrupted) {
+            Thread.currentThread().interrupt();
+        }
+    }
+}

@@ -1,0 +1,111 @@
+package tenure;
+
+import java.time.Duration;
+
+/** One run of a body within a tenure. Any thread may use it. */
+public final class Leadership {
+    private final Object lock = new Object();
+    private final long token;
+    private final long stopMillis;
+    private Deadline deadline;
+    private Thread thread;
+    private boolean stopped;
+    private boolean handsOver;
+
+    Leadership(long token, Deadline deadline, long stopMillis) {
+        this.token = token;
+        this.deadline = deadline;
+        this.stopMillis = stopMillis;
+    }
+
+    /** The number of the tenure; every later one is higher. Send it with each write, and let the resource compare. */
+    public long token() {
+        return token;
+    }
+
+    /**
+     * Whether the body may take another step. It reads the clock and asks nobody, so call it before each effect.
+     *
+     * <p>It is false from the moment at which the body is told to stop, and stays false. By then the body's thread has
+     * had its one interrupt.
+     */
+    public boolean check() {
+        synchronized (lock) {
+            // After a freeze the body may run before the timer does.
+            if (deadline.left() <= stopMillis) {
+                stop();
+            }
+            return !stopped;
+        }
+    }
+
+    /** For how long no other candidate can lead. A body that was told to stop may use this time to clean up. */
+    public Duration remaining() {
+        synchronized (lock) {
+            return Duration.ofMillis(deadline.left());
+        }
+    }
+
+    /** Tells the body to stop. Once it has returned, the next candidate leads, and this one contends again. */
+    public void handOver() {
+        synchronized (lock) {
+            handsOver = true;
+            stop();
+        }
+    }
+
+    @Override
+    public String toString() {
+        return "Leadership[token=" + Long.toUnsignedString(token) + "]";
+    }
+
+    /** Makes the calling thread the body's. Gives whether the body may begin. */
+    boolean enter() {
+        synchronized (lock) {
+            boolean may = check();
+            thread = Thread.currentThread();
+            return may;
+        }
+    }
+
+    /** Ends the run, also for threads that kept this object. Gives whether the body has finished untold. */
+    boolean leave() {
+        synchronized (lock) {
+            thread = null;
+            boolean finished = check();
+            stopped = true;
+            deadline = Deadline.past();
+            return finished;
+        }
+    }
+
+    void stop() {
+        synchronized (lock) {
+            if (!stopped && thread != null) {
+                thread.interrupt();
+            }
+            stopped = true;
+        }
+    }
+
+    /** Moves the deadline, unless it has passed: what is over stays over. */
+    void lastUntil(Deadline next) {
+        synchronized (lock) {
+            if (deadline.left() > 0) {
+                deadline = next;
+            } else {
+                stop();
+            }
+        }
+    }
+
+    long millisUntilStop() {
+        return remaining().toMillis() - stopMillis;
+    }
+
+    boolean handsOver() {
+        synchronized (lock) {
+            return handsOver;
+        }
+    }
+}

@@ -1,0 +1,66 @@
+package tenure;
+
+import java.lang.System.Logger.Level;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Future;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.ScheduledThreadPoolExecutor;
+import java.util.concurrent.ThreadPoolExecutor;
+import java.util.concurrent.TimeUnit;
+
+/**
+ * The one thread on which all campaigns and observers decide, so that their state needs no locks. Nothing that can
+ * block runs on it: no file, no socket, no logger and no code of the application.
+ */
+final class Loop {
+    /** A timer that is not set. */
+    static final Future<?> NEVER = CompletableFuture.completedFuture(null);
+
+    private static final long IDLE_SECONDS = 20;
+    private static final ScheduledThreadPoolExecutor THREAD =
+            new ScheduledThreadPoolExecutor(1, work -> thread("tenure", work));
+    private static final ThreadPoolExecutor LOG = pool("tenure-log", 1);
+
+    static {
+        THREAD.setRemoveOnCancelPolicy(true);
+        THREAD.setKeepAliveTime(IDLE_SECONDS, TimeUnit.SECONDS);
+        THREAD.allowCoreThreadTimeOut(true);
+    }
+
+    private Loop() {}
+
+    static void run(Runnable work) {
+        after(0, work);
+    }
+
+    static Future<?> after(long millis, Runnable work) {
+        Runnable guarded = () -> {
+            try {
+                work.run();
+            } catch (RuntimeException | Error e) {
+                log(Level.ERROR, "the Tenure client has failed; please report this", e);
+            }
+        };
+        return THREAD.schedule(guarded, millis, TimeUnit.MILLISECONDS);
+    }
+
+    static void log(Level level, String message, Throwable cause) {
+        if (LOG.getQueue().size() < 1000) {
+            LOG.execute(() -> System.getLogger("tenure").log(level, message, cause));
+        }
+    }
+
+    /** Threads that end when they idle, so that a client needs no closing. */
+    static ThreadPoolExecutor pool(String name, int size) {
+        var pool = new ThreadPoolExecutor(
+                size, size, IDLE_SECONDS, TimeUnit.SECONDS, new LinkedBlockingQueue<>(), work -> thread(name, work));
+        pool.allowCoreThreadTimeOut(true);
+        return pool;
+    }
+
+    static Thread thread(String name, Runnable work) {
+        var thread = new Thread(null, work, name, 0, false);
+        thread.setDaemon(true);
+        return thread;
+    }
+}

@@ -1,0 +1,52 @@
+package tenure;
+
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.BooleanSupplier;
+
+/**
+ * Elections inside this process, for tests and for development on any system. Its clients are the real ones; only the
+ * port is replaced. It knows nothing of other processes, so never use it in production.
+ */
+public final class MemoryStore {
+    private final MemoryPort port = new MemoryPort();
+    private final AtomicInteger clients = new AtomicInteger();
+
+    /** A store without elections. */
+    public MemoryStore() {}
+
+    /** A client that stands for one more process: its default id is {@code client-1}, {@code client-2} and so on. */
+    public Client client() {
+        return new Client(List.of(port), "client-" + clients.incrementAndGet());
+    }
+
+    /**
+     * Ends the present tenure as an eviction does. The next candidate leads when the body has returned, or after the
+     * lease. On return the leader has been told.
+     *
+     * @return whether anybody led
+     */
+    public boolean lose(String election) {
+        return play(() -> port.lose(election));
+    }
+
+    /**
+     * Asks the leader to hand over. The next candidate leads when the body has returned. On return the leader has been
+     * told.
+     *
+     * @return whether anybody led
+     */
+    public boolean handOver(String election) {
+        return play(() -> port.handOver(election));
+    }
+
+    private static boolean play(BooleanSupplier event) {
+        var told = new CompletableFuture<Boolean>();
+        Loop.run(() -> {
+            boolean led = event.getAsBoolean();
+            Loop.run(() -> told.complete(led)); // Behind the line that the event has queued.
+        });
+        return told.join();
+    }
+}

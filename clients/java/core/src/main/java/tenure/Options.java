@@ -1,0 +1,97 @@
+package tenure;
+
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.Map;
+import java.util.Objects;
+
+/** How a candidate contends. Immutable: each method gives a changed copy. */
+public final class Options {
+    private static final Duration LONGEST = Duration.ofDays(1);
+    private static final Options DEFAULTS =
+            new Options(null, true, Map.of("ttl_ms", "5000", "hang_ms", "30000", "wait_ms", "0"));
+
+    private final String id;
+    private final boolean endsWithProcess;
+    private final Map<String, String> parameters;
+
+    private Options(String id, boolean endsWithProcess, Map<String, String> parameters) {
+        this.id = id;
+        this.endsWithProcess = endsWithProcess;
+        this.parameters = parameters;
+    }
+
+    /** The id {@code HOST-PID}, a lease of 5 s, and 30 s to hang. */
+    public static Options defaults() {
+        return DEFAULTS;
+    }
+
+    /** The name of this candidate. No two candidates of an election may have the same. */
+    public Options id(String name) {
+        return new Options(Objects.requireNonNull(name, "id"), endsWithProcess, parameters);
+    }
+
+    /** The lease. The body is told to stop when a fifth of it is left. */
+    public Options ttl(Duration lease) {
+        return with("ttl_ms", millis("ttl", lease, 10));
+    }
+
+    /** For how long this process may stand still and keep its token, if the port is on the same machine. */
+    public Options hang(Duration length) {
+        return with("hang_ms", millis("hang", length, 10));
+    }
+
+    /** For how long {@link Campaign#tryLead} and {@link Campaign#oncePer} wait for their turn; by default not at all. */
+    public Options patience(Duration length) {
+        return with("wait_ms", millis("patience", length, 0));
+    }
+
+    /** What observers learn of this candidate when it leads, for example its address. */
+    public Options value(String value) {
+        return with("value", Objects.requireNonNull(value, "value"));
+    }
+
+    /** Candidates with a higher priority succeed first. */
+    public Options priority(int priority) {
+        return with("priority", priority);
+    }
+
+    /** Among equal priorities, candidates with a higher rank succeed first. */
+    public Options rank(long rank) {
+        return with("rank", rank);
+    }
+
+    /**
+     * Whether the next candidate may lead as soon as this process is dead, which is the default. Turn it off if the
+     * body starts processes that could outlive this one: then the successor waits for the lease.
+     */
+    public Options endsWithProcess(boolean ends) {
+        return new Options(id, ends, parameters);
+    }
+
+    private Options with(String name, Object value) {
+        var changed = new HashMap<>(parameters);
+        changed.put(name, value.toString());
+        return new Options(id, endsWithProcess, Map.copyOf(changed));
+    }
+
+    private static long millis(String what, Duration length, long least) {
+        if (length.compareTo(Duration.ofMillis(least)) < 0 || length.compareTo(LONGEST) > 0) {
+            throw new IllegalArgumentException(
+                    what + " cannot be " + length + ": choose a length from " + least + " ms to 24 h");
+        }
+        return length.toMillis();
+    }
+
+    String idOr(String usual) {
+        return id == null ? usual : id;
+    }
+
+    boolean sendsPid() {
+        return endsWithProcess;
+    }
+
+    Map<String, String> parameters() {
+        return parameters;
+    }
+}

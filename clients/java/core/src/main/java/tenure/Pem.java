@@ -1,0 +1,109 @@
+package tenure;
+
+import java.io.ByteArrayInputStream;
+import java.io.ByteArrayOutputStream;
+import java.nio.file.Path;
+import java.security.GeneralSecurityException;
+import java.security.KeyFactory;
+import java.security.PrivateKey;
+import java.security.PublicKey;
+import java.security.Signature;
+import java.security.cert.CertificateFactory;
+import java.security.cert.X509Certificate;
+import java.security.spec.PKCS8EncodedKeySpec;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.Base64;
+import java.util.List;
+import java.util.regex.Pattern;
+
+/** Certificates and keys from PEM files, for which Java 17 has no reader. */
+final class Pem {
+    private static final Pattern CERTIFICATE = Pattern.compile("-----BEGIN CERTIFICATE-----([^-]*)-----END");
+    private static final Pattern KEY = Pattern.compile("-----BEGIN (RSA |EC |)PRIVATE KEY-----([^-]*)-----END");
+    private static final int SEQUENCE = 0x30;
+    private static final int OCTETS = 0x04;
+
+    private Pem() {}
+
+    static List<X509Certificate> certificates(Path file, String what) {
+        var found = new ArrayList<X509Certificate>();
+        try {
+            var factory = CertificateFactory.getInstance("X.509");
+            for (var block = CERTIFICATE.matcher(SavedFile.text(SavedFile.bytes(file, what))); block.find(); ) {
+                var der = new ByteArrayInputStream(Base64.getMimeDecoder().decode(block.group(1)));
+                found.add((X509Certificate) factory.generateCertificate(der));
+            }
+        } catch (GeneralSecurityException | IllegalArgumentException e) {
+            throw SavedFile.unusable(file, what, "a certificate in it is damaged. Copy the file again");
+        }
+        if (found.isEmpty()) {
+            throw SavedFile.unusable(file, what, "it has no BEGIN CERTIFICATE line. Name a file in PEM");
+        }
+        return found;
+    }
+
+    /** The key that belongs to {@code owner}. */
+    static PrivateKey key(Path file, PublicKey owner) {
+        String text = SavedFile.text(SavedFile.bytes(file, "key"));
+        var block = KEY.matcher(text);
+        if (!block.find()) {
+            String why = text.contains("ENCRYPTED")
+                    ? "it has a password. Remove that with openssl pkey"
+                    : "it has no BEGIN PRIVATE KEY line. Name a file in PEM";
+            throw SavedFile.unusable(file, "key", why);
+        }
+        String foreign = "it is damaged, or not the key of the certificate. Name the two that were made together";
+        try {
+            byte[] der = Base64.getMimeDecoder().decode(block.group(2));
+            var spec = new PKCS8EncodedKeySpec(block.group(1).isEmpty() ? der : pkcs8(der, owner));
+            PrivateKey key = KeyFactory.getInstance(owner.getAlgorithm()).generatePrivate(spec);
+            if (arePair(key, owner)) {
+                return key;
+            }
+        } catch (GeneralSecurityException | IllegalArgumentException e) {
+            throw SavedFile.unusable(file, "key", foreign);
+        }
+        throw SavedFile.unusable(file, "key", foreign);
+    }
+
+    /** A port only hangs up on a wrong signature, which would look like a broken connection for ever. */
+    private static boolean arePair(PrivateKey key, PublicKey owner) throws GeneralSecurityException {
+        var signature = Signature.getInstance(
+                switch (owner.getAlgorithm()) {
+                    case "EC" -> "SHA256withECDSA";
+                    case "RSA" -> "SHA256withRSA";
+                    default -> owner.getAlgorithm();
+                });
+        signature.initSign(key);
+        signature.update((byte) 1);
+        byte[] signed = signature.sign();
+        signature.initVerify(owner);
+        signature.update((byte) 1);
+        return signature.verify(signed);
+    }
+
+    /** Java reads only PKCS #8: a key in an older form, behind the algorithm with which the public key begins. */
+    private static byte[] pkcs8(byte[] key, PublicKey owner) {
+        byte[] info = owner.getEncoded();
+        int from = 2 + (info[1] < 0 ? info[1] & 0x7f : 0);
+        byte[] algorithm = Arrays.copyOfRange(info, from, from + 2 + info[from + 1]);
+        byte[] version = {2, 1, 0};
+        return der(SEQUENCE, version, algorithm, der(OCTETS, key));
+    }
+
+    private static byte[] der(int tag, byte[]... parts) {
+        int length = Arrays.stream(parts).mapToInt(part -> part.length).sum();
+        var out = new ByteArrayOutputStream();
+        out.write(tag);
+        if (length > 0xff) {
+            out.write(0x82);
+            out.write(length >> 8);
+        } else if (length > 0x7f) {
+            out.write(0x81);
+        }
+        out.write(length);
+        Arrays.stream(parts).forEach(out::writeBytes);
+        return out.toByteArray();
+    }
+}

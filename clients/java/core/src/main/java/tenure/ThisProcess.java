@@ -1,0 +1,45 @@
+package tenure;
+
+import java.io.IOException;
+import java.net.InetAddress;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
+
+/** How this process names itself to a port. */
+final class ThisProcess {
+    static final long PID = ProcessHandle.current().pid();
+    /** Tells it from earlier processes with its number; null where there is no {@code /proc}. */
+    static final String STARTED = started();
+
+    private ThisProcess() {}
+
+    static String id() {
+        String host = proc("sys/kernel/hostname");
+        if (host == null) {
+            try {
+                host = InetAddress.getLocalHost().getHostName();
+            } catch (IOException e) {
+                host = "host";
+            }
+        }
+        return host.strip().replaceAll("[^A-Za-z0-9._-]", "-") + "-" + PID;
+    }
+
+    private static String started() {
+        String stat = proc("self/stat");
+        // The second field is the program's name in brackets, and may hold blanks.
+        String[] fields = stat == null ? new String[0] : stat.substring(stat.lastIndexOf(')') + 1).strip().split(" ");
+        return fields.length > 19 ? fields[19] : null;
+    }
+
+    private static String proc(String name) {
+        try (var file = Files.newInputStream(Path.of("/proc", name))) {
+            // In one read: some of these files give nothing at a later offset.
+            byte[] bytes = new byte[4096];
+            return new String(bytes, 0, Math.max(0, file.read(bytes)), StandardCharsets.ISO_8859_1);
+        } catch (IOException e) {
+            return null;
+        }
+    }
+}

@@ -1,0 +1,142 @@
+package tenure;
+
+import java.io.IOException;
+import java.lang.System.Logger.Level;
+import java.net.Socket;
+import java.nio.file.Path;
+import java.security.GeneralSecurityException;
+import java.security.KeyStore;
+import java.security.Principal;
+import java.security.PrivateKey;
+import java.security.cert.CertificateException;
+import java.security.cert.X509Certificate;
+import java.util.Arrays;
+import javax.net.ssl.KeyManager;
+import javax.net.ssl.SSLContext;
+import javax.net.ssl.SSLEngine;
+import javax.net.ssl.SSLException;
+import javax.net.ssl.TrustManager;
+import javax.net.ssl.TrustManagerFactory;
+import javax.net.ssl.X509ExtendedKeyManager;
+
+/** Whom a client trusts, and what it shows. */
+final class Tls {
+    private Tls() {}
+
+    /** Without a CA, the JVM's own are trusted. */
+    static SSLContext context(Path ca, Path certificate, Path key) {
+        try {
+            var context = SSLContext.getInstance("TLS");
+            KeyManager[] own = certificate == null ? null : new KeyManager[] {new Identity(certificate, key)};
+            context.init(own, ca == null ? null : trust(ca), null);
+            return context;
+        } catch (GeneralSecurityException | IOException e) {
+            throw TenureException.lasting("settings", "this JVM cannot set up TLS: " + e + ". See its java.security");
+        }
+    }
+
+    private static TrustManager[] trust(Path ca) throws GeneralSecurityException, IOException {
+        var store = KeyStore.getInstance(KeyStore.getDefaultType());
+        store.load(null, null);
+        for (var certificate : Pem.certificates(ca, "CA")) {
+            store.setCertificateEntry("ca" + store.size(), certificate);
+        }
+        var factory = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
+        factory.init(store);
+        return factory.getTrustManagers();
+    }
+
+    /** A failure of TLS that no other try will mend; else null. */
+    static TenureException distrust(Port port, Throwable error) {
+        for (Throwable cause = error; cause != null; cause = cause.getCause()) {
+            String said = String.valueOf(cause.getMessage());
+            if (cause instanceof CertificateException) {
+                return TenureException.lasting(
+                        "certificate",
+                        "cannot trust the certificate of " + port + ": " + said
+                                + ". Name its CA in TENURE_HTTP_CA or ca(), and use a host name that it lists");
+            }
+            if (cause instanceof SSLException && said.matches(".*fatal alert: (.*certificate.*|unknown_ca|decrypt_error)")) {
+                return TenureException.lasting(
+                        "certificate",
+                        port + " refuses the certificate of this client: " + said
+                                + ". Name one of its CA in TENURE_HTTP_CERT and TENURE_HTTP_KEY, or certificate()");
+            }
+            if (cause instanceof SSLException && said.contains("plaintext connection")) {
+                return TenureException.lasting(
+                        "settings", port + " does not speak TLS. Write http://, or give that port --http-certs");
+            }
+        }
+        return null;
+    }
+
+    /** A client certificate that is read anew for each handshake, since such files are renewed in place. */
+    private static final class Identity extends X509ExtendedKeyManager {
+        private record Pair(X509Certificate[] chain, PrivateKey key) {}
+
+        private static final String ALIAS = "client";
+
+        private final Path certificate;
+        private final Path key;
+        /** A handshake asks for alias, key and chain in a row on one thread, and must get one pair. */
+        private final ThreadLocal<Pair> chosen = new ThreadLocal<>();
+
+        private volatile Pair last;
+
+        Identity(Path certificate, Path key) {
+            this.certificate = certificate;
+            this.key = key;
+            last = read();
+        }
+
+        private Pair read() {
+            var chain = Pem.certificates(certificate, "certificate").toArray(X509Certificate[]::new);
+            Pair known = last;
+            return known != null && Arrays.equals(known.chain(), chain)
+                    ? known
+                    : new Pair(chain, Pem.key(key, chain[0].getPublicKey()));
+        }
+
+        @Override
+        public String chooseEngineClientAlias(String[] types, Principal[] issuers, SSLEngine engine) {
+            try {
+                last = read();
+            } catch (TenureException e) {
+                Loop.log(Level.WARNING, e.getMessage() + ". The former certificate is shown", null);
+            }
+            Pair pair = last;
+            chosen.set(pair);
+            return Arrays.asList(types).contains(pair.key().getAlgorithm()) ? ALIAS : null;
+        }
+
+        @Override
+        public X509Certificate[] getCertificateChain(String alias) {
+            return chosen.get().chain().clone();
+        }
+
+        @Override
+        public PrivateKey getPrivateKey(String alias) {
+            return chosen.get().key();
+        }
+
+        @Override
+        public String chooseClientAlias(String[] types, Principal[] issuers, Socket socket) {
+            return chooseEngineClientAlias(types, issuers, null);
+        }
+
+        @Override
+        public String[] getClientAliases(String type, Principal[] issuers) {
+            return new String[] {ALIAS};
+        }
+
+        @Override
+        public String chooseServerAlias(String type, Principal[] issuers, Socket socket) {
+            return null;
+        }
+
+        @Override
+        public String[] getServerAliases(String type, Principal[] issuers) {
+            return new String[0];
+        }
+    }
+}

@@ -1,0 +1,156 @@
+package tenure.cases;
+
+import java.time.Duration;
+import java.time.Instant;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.TimeUnit;
+import tenure.Campaign;
+import tenure.Leadership;
+import tenure.Options;
+import tenure.Outcome;
+import tenure.Tenure;
+
+/** The worker of the shared cases. It stands in a package of its own, so that it can use only what is public. */
+public final class Worker {
+    private static final Set<String> SWITCHES = Set.of("--rude", "--try", "--kill", "--fork");
+
+    private final Map<String, String> flags = new HashMap<>();
+    private final List<Campaign> campaigns = new CopyOnWriteArrayList<>();
+    private final CompletableFuture<Void> terminated = new CompletableFuture<>();
+    private final CompletableFuture<Integer> exitCode = new CompletableFuture<>();
+    private volatile boolean wasBusy;
+
+    private Worker(String[] words) {
+        var rest = List.of(words).listIterator(1);
+        while (rest.hasNext()) {
+            String flag = rest.next();
+            flags.put(flag, SWITCHES.contains(flag) ? "" : rest.next());
+        }
+    }
+
+    public static void main(String[] words) {
+        var worker = new Worker(words);
+        if (worker.flags.containsKey("--kill") || worker.flags.containsKey("--fork")) {
+            System.err.println("Java 17 has neither a kernel timer for a hard stop nor fork");
+            System.exit(3);
+        }
+        Runtime.getRuntime().addShutdownHook(new Thread(worker::shutDown));
+        say("started", 0, Instant.now());
+        int code = 1;
+        try {
+            worker.run(words[0]);
+            say("left", 0, Instant.now());
+            code = 0;
+        } catch (ExecutionException e) {
+            System.err.println(e.getCause().getMessage());
+        } catch (InterruptedException | RuntimeException e) {
+            System.err.println(e.getMessage());
+        } finally {
+            worker.exitCode.complete(code);
+        }
+        System.exit(code);
+    }
+
+    private void shutDown() {
+        terminated.complete(null);
+        if (!flags.containsKey("--elections")) {
+            campaigns.forEach(Campaign::close);
+        }
+        // After SIGTERM the JVM would end with 143.
+        Runtime.getRuntime().halt(exitCode.join());
+    }
+
+    private void run(String election) throws InterruptedException, ExecutionException {
+        if (flags.containsKey("--elections")) {
+            runMany(election);
+            return;
+        }
+        try (var campaign = campaign(election)) {
+            if (terminated.isDone()) {
+                return;
+            }
+            Outcome outcome;
+            if (flags.containsKey("--slot")) {
+                outcome = campaign.oncePer(flags.get("--slot"), this::body);
+            } else if (flags.containsKey("--try")) {
+                outcome = campaign.tryLead(this::body);
+            } else {
+                outcome = campaign.lead(this::body);
+            }
+            if (outcome == Outcome.SKIPPED) {
+                say("skipped", 0, Instant.now());
+            }
+        }
+    }
+
+    private void runMany(String election) throws InterruptedException, ExecutionException {
+        var ends = new ArrayList<CompletableFuture<Outcome>>();
+        for (int n = 0; n < number("--elections", 0); n++) {
+            ends.add(campaign(election + "-" + n).start(this::body));
+        }
+        try {
+            CompletableFuture.anyOf(terminated, CompletableFuture.allOf(ends.toArray(CompletableFuture<?>[]::new)))
+                    .get();
+        } finally {
+            ends.forEach(end -> end.cancel(true));
+            campaigns.forEach(Campaign::close);
+        }
+    }
+
+    private Campaign campaign(String election) {
+        var options = Options.defaults()
+                .ttl(Duration.ofMillis(number("--ttl-ms", 5_000)))
+                .hang(Duration.ofMillis(number("--hang-ms", 30_000)));
+        var campaign = Tenure.campaign(election, flags.containsKey("--id") ? options.id(flags.get("--id")) : options);
+        campaigns.add(campaign);
+        return campaign;
+    }
+
+    private void body(Leadership leadership) throws InterruptedException {
+        say("elected", leadership.token(), Instant.now());
+        try {
+            for (long step = 1; step <= number("--steps", Long.MAX_VALUE); step++) {
+                Instant before = Instant.now();
+                if (!leadership.check()) {
+                    return;
+                }
+                if (!flags.containsKey("--elections")) {
+                    say("work", leadership.token(), before);
+                }
+                if (flags.containsKey("--rude")) {
+                    sleepRudely(number("--step-ms", 50));
+                } else {
+                    Thread.sleep(number("--step-ms", 50));
+                }
+                if (step == 3 && !wasBusy) {
+                    wasBusy = true;
+                    sleepRudely(number("--busy-ms", 0));
+                }
+            }
+        } finally {
+            say("over", leadership.token(), Instant.now());
+        }
+    }
+
+    private static void sleepRudely(long millis) {
+        if (millis > 0) {
+            new CompletableFuture<Void>().completeOnTimeout(null, millis, TimeUnit.MILLISECONDS).join();
+        }
+    }
+
+    private long number(String flag, long otherwise) {
+        return flags.containsKey(flag) ? Long.parseLong(flags.get(flag)) : otherwise;
+    }
+
+    private static void say(String word, long token, Instant at) {
+        long nanos = TimeUnit.SECONDS.toNanos(at.getEpochSecond()) + at.getNano();
+        System.out.println(word + " " + Long.toUnsignedString(token) + " " + nanos);
+    }
+}
