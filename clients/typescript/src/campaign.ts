@@ -10,7 +10,7 @@ import { after, now, onAbort } from './time.js';
 
 export type Body<T> = (leadership: Leadership) => T | PromiseLike<T>;
 
-/** `skipped`: it was not this candidate's turn. `stopped`: it was told to stop before it had finished. */
+/** `skipped`: it was not this candidate's turn. `stopped`: the turn ended before the body had finished, or begun. */
 export type Outcome<T> = { status: 'finished'; value: T } | { status: 'skipped' | 'stopped'; value?: undefined };
 
 /**
@@ -126,7 +126,7 @@ class Campaign<T> {
     const subject = `the body that leads ${this.#wanted.election}`;
     let cancelWarning = () => {};
     const cancel = onAbort(watch.leadership.signal, () => {
-      const warning = `${subject} was told to stop a lease ago, and still runs. Let it heed its signal`;
+      const warning = `${subject} was told to stop a lease ago, and still runs. Let it ask check(), and pass its signal on`;
       cancelWarning = after(contest.ttlMs, () => this.#ports.log(warning));
     });
     try {

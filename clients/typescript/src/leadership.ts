@@ -10,9 +10,9 @@ export interface Leadership {
   readonly token: bigint;
   /** Aborted when the body is to stop, with a `Stopped` as its reason. */
   readonly signal: AbortSignal;
-  /** Whether the body may act now. Ask before each effect: it reads the clock, and asks nobody. False stays false. */
+  /** Whether to take the next step: false for good once the body is to stop. It reads the clock, and asks nobody. */
   readonly check: () => boolean;
-  /** For how long it may still act, unless the lease is renewed. */
+  /** For how long nobody else can lead. A body that stops may use this time to tidy up. */
   readonly remainingMs: () => number;
 }
 
@@ -44,7 +44,7 @@ export class Watch {
     this.#contest = contest;
     const { signal } = this.#controller;
     const remainingMs = () => this.#look();
-    this.leadership = { token, signal, remainingMs, check: () => remainingMs() > 0 };
+    this.leadership = { token, signal, remainingMs, check: () => !signal.aborted };
     lookWhenRead(signal, remainingMs);
     this.#cancels = [contest.changes.follow(() => this.#arm()), onAbort(application, () => this.#stop('application'))];
     this.#arm();

@@ -32,7 +32,7 @@ const say = (word: string, token = 0n, at = nanos()) => writeSync(1, `${word} ${
 async function body({ token, signal, check }: Leadership): Promise<void> {
   say('elected', token);
   try {
-    for (let step = 1; step <= (number(values.steps) ?? Number.POSITIVE_INFINITY) && !signal.aborted; step += 1) {
+    for (let step = 1; step <= (number(values.steps) ?? Number.POSITIVE_INFINITY); step += 1) {
       const at = nanos();
       if (!check()) return;
       if (count === undefined) say('work', token, at);
