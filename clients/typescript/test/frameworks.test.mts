@@ -1,0 +1,110 @@
+/** Two instances of each framework at a real node. */
+
+import assert from 'node:assert/strict';
+import { describe, it, type TestContext } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Child, example, freeAddress, LONG, node, queued, until } from './support.mjs';
+
+const CRON = example('node-cron').replace('0 3 * * *', '* * * * * *');
+const DONE = /the work of (\S+) is done/;
+
+function nest(t: TestContext, url: string, ttlMs: number, env = {}): Child {
+  return new Child(t, ['build/apps/nest.mjs'], { TENURE_HTTP: url, TTL_MS: String(ttlMs), ...env });
+}
+
+describe('frameworks', { concurrency: 3 }, () => {
+  it('node-cron runs no tick twice, through a freeze of each replica and a SIGTERM', async (t) => {
+    const env = { TENURE_HTTP: (await node(t)).url };
+    const source = `${CRON.replace("'nightly'", "'eu:nightly'")} console.log('scheduled');`;
+    const [a, b] = [Child.of(t, source, env), Child.of(t, source, env)];
+    const ticks = () => [...a.found(DONE), ...b.found(DONE)];
+    const moreOf = (seen: () => string[], count: number) => {
+      const before = seen().length;
+      return until('more ticks', () => seen().length >= before + count);
+    };
+    await Promise.all([a.says(/scheduled/), b.says(/scheduled/)]);
+    await moreOf(ticks, 3);
+    for (const [frozen, other] of [
+      [a, b],
+      [b, a],
+    ] as const) {
+      frozen.process.kill('SIGSTOP');
+      await moreOf(() => other.found(DONE), 2);
+      // It wakes up within the tick that the other one has just run.
+      frozen.process.kill('SIGCONT');
+      await moreOf(ticks, 2);
+    }
+    a.process.kill('SIGTERM');
+    await a.ends(0);
+    await moreOf(() => b.found(DONE), 2);
+    assert.deepEqual(ticks(), [...new Set(ticks())]);
+  });
+
+  it('node-cron skips and logs a tick for which no port answers', async (t) => {
+    const alone = Child.of(t, CRON.replace('coordinator()', 'coordinator({ ttlMs: 200, waitMs: 0 })'), {
+      TENURE_HTTP: await freeAddress(),
+    });
+    await until('the error', () => /cannot tell whose turn it is in nightly/.test(alone.errors));
+    assert.deepEqual(alone.found(DONE), []);
+  });
+
+  it('Nest hands over at SIGTERM, after its running job', async (t) => {
+    const { url } = await node(t);
+    const a = nest(t, url, LONG, { SLOW: '1' });
+    const first = await a.says(/^cron (\d+)/);
+    const b = nest(t, url, LONG);
+    await queued(url, 'jobs');
+    a.process.kill('SIGTERM');
+    await a.says(/told to stop/);
+    const started = a.found(/^(?:cron|interval)/).length;
+    await sleep(1200);
+    assert.deepEqual([a.found(/^(?:cron|interval)/).length, b.found(/^(?:cron|interval)/)], [started, []]);
+    a.process.stdin.write('finish\n');
+    await a.ends('SIGTERM');
+    assert(BigInt(await b.says(/^cron (\d+)/)) > BigInt(first));
+  });
+
+  it('Nest runs no job of a leader that was frozen and replaced', async (t) => {
+    const { url } = await node(t);
+    const a = nest(t, url, 5000);
+    await a.says(/^cron/);
+    const b = nest(t, url, 5000);
+    await queued(url, 'jobs');
+    a.process.kill('SIGSTOP');
+    const second = BigInt(await b.says(/^cron (\d+)/));
+    const stale = () => a.found(/^(?:cron|interval) (\d+)/).filter((token) => BigInt(token) < second).length;
+    const before = stale();
+    a.process.kill('SIGCONT');
+    await a.says(/leads jobs no more/);
+    b.process.kill('SIGTERM');
+    await a.says(/leads jobs with token/, 1);
+    // One job may have been frozen between its check and its line. At the thaw two are due.
+    assert(stale() <= before + 1, a.lines.join('\n'));
+  });
+
+  it('Nest ends at a refusal that cannot pass', async (t) => {
+    const app = nest(t, (await node(t)).url, 10);
+    await app.ends(1);
+    assert.match(app.errors, /too short/);
+  });
+
+  it('Express hands over and exits at SIGTERM', async (t) => {
+    const { url } = await node(t);
+    const source = example('Express').replace('{ signal: stop.signal }', `{ signal: stop.signal, ttlMs: ${LONG} }`);
+    // Without the process id, only a release lets the next one lead before the lease is over.
+    const start = () =>
+      Child.of(t, source.replace('ttlMs', 'pid: false, ttlMs').replace('?? 3000,', "?? 3000, '127.0.0.1',"), {
+        TENURE_HTTP: url,
+        PORT: '0',
+      });
+    const a = start();
+    await a.says(/sending/);
+    const b = start();
+    await queued(url, 'outbox');
+    const served = await fetch(`http://127.0.0.1:${await b.says(/serving at (\d+)/)}`);
+    assert.deepEqual([await served.text(), b.found(/sending/)], ['every replica serves\n', []]);
+    a.process.kill('SIGTERM');
+    await a.ends(0);
+    await b.says(/sending/);
+  });
+});

@@ -1,0 +1,65 @@
+/** The tarball in an empty project: the README's examples, as modules of both kinds and with their types. */
+
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { it } from 'node:test';
+import { Child, example, node, PACKAGE, scratch } from './support.mjs';
+
+const FIRST = example('Tenure for Node');
+/** CommonJS has no `await` at the top. */
+const FIRST_IN_COMMONJS = FIRST.replace('await lead', 'void lead');
+const TYPES = `
+  import { lead, tryLead } from 'tenure';
+  import { coordinator } from 'tenure/node-cron';
+  import { MemoryStore } from 'tenure/testing';
+  import { setRunCoordinator } from 'node-cron';
+  setRunCoordinator(coordinator());
+  const token: Promise<bigint | undefined> = lead('e', ({ token }) => token, { store: new MemoryStore() });
+  // @ts-expect-error: a token is no number.
+  void tryLead('e', ({ token }): number => token, { store: new MemoryStore() });
+  token.then((it) => console.log('token', it));`;
+
+it('the tarball works in an empty project', async (t) => {
+  const project = scratch(t);
+  const run = (program: string, ...words: string[]) => {
+    try {
+      execFileSync(program, words, { cwd: project, encoding: 'utf8', stdio: 'pipe' });
+    } catch (error) {
+      assert.fail(`${error}\n${(error as { stdout: string }).stdout}`);
+    }
+  };
+  const write = (name: string, text: string) => writeFileSync(join(project, name), text);
+  const env = { TENURE_HTTP: (await node(t)).url };
+  const works = async (file: string, pattern: RegExp) => {
+    const child = new Child(t, [join(project, file)], env);
+    await child.says(pattern);
+    child.process.kill('SIGKILL');
+  };
+  write('package.json', '{}');
+  run('npm', 'install', '--offline', '--no-audit', join(PACKAGE, 'build/tenure-0.1.0.tgz'));
+  const installed = readdirSync(join(project, 'node_modules')).filter((name) => !/^[.@]/.test(name));
+  assert.deepEqual(installed, ['tenure']);
+  write('plain.mjs', FIRST);
+  await works('plain.mjs', /billing under token \d+/);
+
+  for (const name of ['@types', '@nestjs', 'node-cron']) {
+    rmSync(join(project, 'node_modules', name), { recursive: true, force: true });
+    symlinkSync(join(PACKAGE, 'node_modules', name), join(project, 'node_modules', name));
+  }
+  const nest = example('Nest schedule').replace('0 3 * * *', '* * * * * *');
+  const sources = {
+    ...{ 'first.mts': FIRST, 'types.mts': TYPES, 'nest.mts': nest },
+    ...{ 'first.cts': FIRST_IN_COMMONJS, 'types.cts': TYPES, 'nest.cts': nest },
+  };
+  for (const [name, text] of Object.entries(sources)) write(name, text);
+  const how =
+    '--strict --module nodenext --target es2022 --types node --experimentalDecorators --emitDecoratorMetadata';
+  run(join(PACKAGE, 'node_modules/.bin/tsc'), ...how.split(' '), '--skipLibCheck', ...Object.keys(sources));
+  for (const kind of ['mjs', 'cjs']) {
+    await works(`first.${kind}`, /billing under token \d+/);
+    await works(`types.${kind}`, /token 1n/);
+    await works(`nest.${kind}`, /the report is written under token \d+/);
+  }
+});

@@ -1,0 +1,58 @@
+/** The node as a child. */
+
+import assert from 'node:assert/strict';
+import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, it } from 'node:test';
+import { local } from 'tenure';
+import { Child, node, scratch, until } from './support.mjs';
+
+const START = `import { local } from 'tenure'; console.log('pid', (await local()).pid);`;
+
+function hasEnded(pid: string): boolean {
+  try {
+    return /\) Z /.test(readFileSync(`/proc/${pid}/stat`, 'utf8'));
+  } catch {
+    return true;
+  }
+}
+
+describe('local()', { concurrency: 4 }, () => {
+  it('keeps no process alive, and leaves nothing behind', async (t) => {
+    const TMPDIR = scratch(t);
+    const parent = Child.of(t, START, { TMPDIR });
+    await parent.ends(0);
+    const pid = await parent.says(/pid (\d+)/);
+    await until('the end of the node', () => hasEnded(pid));
+    assert.deepEqual(readdirSync(TMPDIR), []);
+  });
+
+  it('does not outlive a parent that is killed', async (t) => {
+    const parent = Child.of(t, `${START} setInterval(() => {}, 1000);`, { TMPDIR: scratch(t) });
+    const pid = await parent.says(/pid (\d+)/);
+    assert(!hasEnded(pid));
+    parent.process.kill('SIGKILL');
+    await until('the end of the node', () => hasEnded(pid));
+  });
+
+  it('looks at TENURE_PROGRAM, then at tenure-node, then at the PATH', async (t) => {
+    const [bin, modules] = [scratch(t), scratch(t)];
+    symlinkSync(process.env.TENURE_PROGRAM ?? assert.fail('set TENURE_PROGRAM'), join(bin, 'tenure'));
+    mkdirSync(join(modules, 'tenure-node'));
+    writeFileSync(join(modules, 'tenure-node/index.js'), `exports.path = '${bin}/of-the-package';`);
+    await Child.of(t, START, { TENURE_PROGRAM: '', PATH: bin }).ends(0);
+    for (const [TENURE_PROGRAM, tried] of [
+      ['', 'of-the-package'],
+      [`${bin}/of-the-variable`, 'of-the-variable'],
+    ] as const) {
+      const parent = Child.of(t, START, { TENURE_PROGRAM, NODE_PATH: modules, PATH: bin });
+      await parent.ends(1);
+      assert.match(parent.errors, new RegExp(`${tried} did not start a node: .*ENOENT.*Install`));
+    }
+  });
+
+  it('fails with the words of the program', async (t) => {
+    const http = (await node(t)).url.replace('http://', '');
+    await assert.rejects(local({ http }), /did not start a node: .*in use/s);
+  });
+});

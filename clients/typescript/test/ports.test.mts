@@ -1,0 +1,118 @@
+/** Finding a port, getting in, and losing it. */
+
+import assert from 'node:assert/strict';
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, it } from 'node:test';
+import { lead, leader, observe, Refused, tryLead, Unavailable } from 'tenure';
+import { Child, candidate, freeAddress, LONG, node, scratch, until } from './support.mjs';
+
+const log = () => {};
+
+describe('ports', { concurrency: 4 }, () => {
+  it('a campaign waits for its node, and says so once', async (t) => {
+    const http = await freeAddress();
+    const a = candidate(t, 'e', { url: http });
+    await until('a word of the log', () => a.said.length);
+    await node(t, { http });
+    await a.run(0);
+    assert.equal(a.said.length, 2, a.said.join('\n'));
+    assert.match(a.said.join('\n'), /^no port answers at .*ECONNREFUSED.*\n.* answers$/);
+  });
+
+  it('a tenure outlasts the restart of its node, and an observer says that it does not know', async (t) => {
+    const place = { http: await freeAddress(), dataDir: scratch(t) };
+    const first = await node(t, place);
+    const a = candidate(t, 'e', { url: first.url, ttlMs: 20_000 });
+    const leadership = await a.run(0);
+    const events = observe('e', { url: first.url, log });
+    t.after(() => events.return());
+    await events.next();
+    await first.close();
+    await until('a doubt', async () => (await events.next()).value?.view === 'unknown');
+    const deadline = () => performance.now() + leadership.remainingMs();
+    const before = deadline();
+    const second = await node(t, place);
+    await until('a renewal', () => deadline() > before + 5000);
+    assert.equal(leadership.signal.aborted, false);
+    assert.equal((await until('a leader', async () => (await events.next()).value?.leader)).token, leadership.token);
+    await a.leave();
+    await until('the release', async () => (await leader('e', { url: second.url })) === null);
+  });
+
+  it('checks that a frozen node does not answer are given up, and it leads again after the thaw', async (t) => {
+    const { url, pid } = await node(t);
+    const a = candidate(t, 'e', { url, ttlMs: 5000 });
+    const first = await a.run(0);
+    process.kill(pid, 'SIGSTOP');
+    await until('the deadline', () => first.remainingMs() === 0);
+    process.kill(pid, 'SIGCONT');
+    a.finish();
+    await a.run(1);
+  });
+
+  it('the next URL of a list is asked', async (t) => {
+    const url = `${await freeAddress()}, ${(await node(t)).url}/`;
+    assert.equal(await lead('e', () => 1, { url }), 1);
+    assert.equal(await leader('other', { url }), null);
+  });
+
+  it('no answer is not a no', async () => {
+    const at = { url: await freeAddress(), ttlMs: 200, log };
+    await assert.rejects(tryLead('e', assert.fail as () => never, at), Unavailable);
+    await assert.rejects(leader('e', at), Unavailable);
+  });
+
+  it('what cannot work is refused with its cause, and without secrets', async (t) => {
+    const { url } = await node(t);
+    const dir = scratch(t);
+    const file = (name: string, content: string) => {
+      writeFileSync(join(dir, name), content);
+      return join(dir, name);
+    };
+    const secure = url.replace('http', 'https');
+    for (const [options, cause] of [
+      [{ url: url.replace('http', 'tenure') }, /tenure:\/\/ names a store/],
+      [{ url: url.replace('//', '//me:SECRET@') }, /user or password/],
+      [{ url: [] }, /empty/],
+      [{ url: `${url}/behind` }, /no such page/],
+      [{ url: secure }, /speaks no TLS/],
+      [{ url: secure, caFile: file('ca', 'SECRET') }, /not in PEM/],
+      [{ url: secure, certFile: file('cert', '-----BEGIN CERTIFICATE-----\nSECRET') }, /client certificate/],
+      [{ tokenFile: join(dir, 'SECRET') }, /cannot read the token.*ENOENT/],
+      [{ tokenFile: file('two', 'SECRET\nSECRET') }, /not one word/],
+      [{ ttlMs: Number.NaN }, /ttlMs cannot be NaN/],
+      [{ ttlMs: 10 }, /too short/],
+      [{ id: '\ud800' }, /the id cannot be sent/],
+    ] as const) {
+      const isTold = (error: unknown) => {
+        assert(error instanceof Refused);
+        assert.match(error.message, cause);
+        return !error.message.includes('SECRET');
+      };
+      await assert.rejects(lead('e', assert.fail as () => never, { url, ...options }), isTold);
+    }
+  });
+
+  it('100 elections share their checks, warn of nothing, and leave nothing that keeps the process alive', async (t) => {
+    const source = `
+      import { subscribe } from 'node:diagnostics_channel';
+      import { setTimeout as sleep } from 'node:timers/promises';
+      import { lead } from 'tenure';
+      const [sockets, stop] = [new Set(), new AbortController()];
+      let [checks, leaders] = [0, 0];
+      subscribe('http.client.response.finish', ({ request }) => {
+        sockets.add(request.socket);
+        if (request.method === 'POST' && leaders === 100 && ++checks === 100) stop.abort();
+      });
+      const body = ({ signal }) => sleep(${LONG}, ++leaders, { signal });
+      await Promise.all([...Array(100).keys()].map((at) => lead('e' + at, body, { ttlMs: 20_000, signal: stop.signal })));
+      await sleep(50);
+      console.log(sockets.size, 'sockets', process.getActiveResourcesInfo().includes('Timeout') ? 'and a timer' : 'alone');`;
+    const child = Child.of(t, source, { TENURE_HTTP: (await node(t)).url });
+    await child.ends(0);
+    const sockets = Number(await child.says(/^(\d+) sockets alone/));
+    assert(sockets >= 100 && sockets <= 110, `${sockets}`);
+    assert.equal(child.errors, '');
+  });
+});

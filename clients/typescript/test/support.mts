@@ -1,0 +1,134 @@
+/** Nodes, processes and bodies for the tests. */
+
+import assert from 'node:assert/strict';
+import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { type AddressInfo, createServer } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { createInterface } from 'node:readline';
+import type { TestContext } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { fileURLToPath } from 'node:url';
+import { type Leadership, type LeadOptions, type LocalNode, type LocalOptions, lead, local } from 'tenure';
+
+export const PACKAGE = fileURLToPath(new URL('..', import.meta.url));
+/** No test waits for such a lease to end: what comes sooner was handed over. */
+export const LONG = 600_000;
+const PATIENCE_MS = 60_000;
+
+export async function until<T>(what: string, look: () => T | Promise<T>): Promise<NonNullable<T>> {
+  for (const end = performance.now() + PATIENCE_MS; performance.now() < end; await sleep(20)) {
+    const found = await look();
+    if (found) return found;
+  }
+  assert.fail(`waited in vain for ${what}`);
+}
+
+export async function node(t: TestContext, options?: LocalOptions): Promise<LocalNode> {
+  const started = await local(options);
+  t.after(started.close);
+  return started;
+}
+
+export function scratch(t: TestContext): string {
+  const dir = mkdtempSync(join(tmpdir(), 'tenure-test-'));
+  t.after(() => rmSync(dir, { recursive: true, force: true, maxRetries: 5 }));
+  return dir;
+}
+
+export async function freeAddress(): Promise<string> {
+  const server = createServer().listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  const { port } = server.address() as AddressInfo;
+  await once(server.close(), 'close');
+  return `127.0.0.1:${port}`;
+}
+
+export async function operate(url: string, election: string, verb: string, how: object = {}): Promise<void> {
+  const asked = { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(how) };
+  const answer = await fetch(`${url}/v1/elections/${encodeURIComponent(election)}/${verb}`, asked);
+  assert.equal(answer.status, 200, await answer.text());
+}
+
+/** Waits until somebody is in the queue behind the leader. */
+export async function queued(url: string, election: string): Promise<void> {
+  await until('a candidate that waits', async () => {
+    const answer = await fetch(`${url}/v1/elections/${encodeURIComponent(election)}`);
+    return ((await answer.json()) as { waiting?: unknown[] }).waiting?.length;
+  });
+}
+
+/** A candidate whose body, once it is told to stop, goes on until `finish` is called. */
+export function candidate(t: TestContext, election: string, options: LeadOptions) {
+  const stop = new AbortController();
+  const runs: Leadership[] = [];
+  const said: string[] = [];
+  let finish = () => {};
+  const mayFinish = new Promise<void>((done) => {
+    finish = done;
+  });
+  const body = async (leadership: Leadership) => {
+    runs.push(leadership);
+    await once(leadership.signal, 'abort');
+    await mayFinish;
+  };
+  const ended = lead(election, body, { ttlMs: LONG, log: (it) => said.push(it), ...options, signal: stop.signal });
+  const leave = () => {
+    stop.abort();
+    finish();
+    return ended;
+  };
+  t.after(leave);
+  const run = (index: number) => until(`run ${index} of a body`, () => runs[index]);
+  return { runs, said, run, finish, leave, stop: () => stop.abort() };
+}
+
+/** A process of Node, started in the package so that it finds `tenure` and the frameworks. */
+export class Child {
+  readonly lines: string[] = [];
+  readonly process: ChildProcessWithoutNullStreams;
+  errors = '';
+  #end: number | string | undefined;
+
+  constructor(t: TestContext, words: string[], env: Record<string, string> = {}) {
+    this.process = spawn(process.execPath, words, { cwd: PACKAGE, env: { ...process.env, NO_COLOR: '1', ...env } });
+    createInterface(this.process.stdout).on('line', (line) => this.lines.push(line));
+    this.process.stderr.on('data', (piece) => {
+      this.errors += piece;
+    });
+    this.process.on('close', (code, signal) => {
+      this.#end = code ?? signal ?? undefined;
+    });
+    t.after(() => this.process.kill('SIGKILL'));
+  }
+
+  static of(t: TestContext, source: string, env?: Record<string, string>): Child {
+    return new Child(t, ['--input-type=module', '-e', source], env);
+  }
+
+  /** The first group of each line that matches, or the whole match. */
+  found(pattern: RegExp): string[] {
+    return this.lines.flatMap((line) => pattern.exec(line)?.at(-1) ?? []);
+  }
+
+  says(pattern: RegExp, index = 0): Promise<string> {
+    return until(`${pattern}`, () => {
+      const found = this.found(pattern)[index];
+      assert(found || this.#end === undefined, `it ended without ${pattern}: ${this.errors}`);
+      return found;
+    });
+  }
+
+  async ends(how: number | string): Promise<void> {
+    await until('the end of a process', () => this.#end !== undefined);
+    assert.equal(this.#end, how, this.errors);
+  }
+}
+
+/** The first block of code below a heading of the README. */
+export function example(heading: string): string {
+  const [, section = ''] = readFileSync(join(PACKAGE, 'README.md'), 'utf8').split(`# ${heading}\n`);
+  return /```\w+\n(.*?)```/s.exec(section)?.[1] ?? assert.fail(`no example for ${heading}`);
+}
