@@ -7,8 +7,11 @@
  *     }
  *
  * A body that ends while it leads has done its work: the next one leads at once. After a loss, a hand-over or a
- * broken connection it contends again.
+ * broken connection it contends again. To leave from outside the loop, abort the option `signal`: `check()` turns
+ * false, and the next one leads when the body has ended. The package in clients/typescript can do more.
  */
+
+const TTL_MS = 4800;
 
 /** One clock stands still while the machine sleeps, the other one can be set: what lasts, lasts by both. */
 const clocks = () => [performance.now(), Date.now()];
@@ -22,6 +25,11 @@ const sleep = (ms) => new Promise((done) => { setTimeout(done, ms); });
  * @returns {AbortSignal}
  */
 const within = (ms) => /** @type {any} */ (AbortSignal).timeout(ms);
+/**
+ * Whether `fetch` found nobody at the other end, as before a node has started.
+ * @param {any} error
+ */
+const isAway = (error) => /^(E[A-Z]+|EAI_AGAIN|UND_ERR_SOCKET|UND_ERR_CONNECT_TIMEOUT)$/.test(error?.cause?.code);
 
 /** The server said no: what happened, why, and what to do next. */
 export class Refused extends Error {
@@ -84,7 +92,7 @@ export class Leadership {
   }
 }
 
-/** @typedef {{token?: string, ttlMs?: number, value?: string, priority?: number, rank?: number}} Options */
+/** @typedef {{token?: string, ttlMs?: number, value?: string, priority?: number, rank?: number, signal?: AbortSignal}} Options */
 
 /**
  * Contends, and gives each tenure. `value`, `priority` and `rank` as in `tenure campaign`.
@@ -95,21 +103,67 @@ export class Leadership {
  * @param {Options} [options]
  * @returns {AsyncGenerator<Leadership, void, void>}
  */
-export async function* campaign(url, election, id, options = {}) {
-  for (let isFirst = true; ; isFirst = false) {
-    try {
-      for await (const leadership of contest(url, election, id, options)) {
-        yield leadership;
-        // The work has stopped by itself.
-        if (leadership.check()) return;
-        if (leadership.askedToHandOver) break;
+export function campaign(url, election, id, options = {}) {
+  const leaving = new AbortController();
+  const leave = () => leaving.abort();
+  if (options.signal?.aborted) leave();
+  options.signal?.addEventListener('abort', leave, { signal: leaving.signal });
+  /** @type {() => void} */
+  let end = () => {};
+  const ended = new Promise((/** @type {(value: void) => void} */ done) => { end = done; }).then(leave);
+  const all = tenures(url, election, id, { ...options, signal: leaving.signal }, end);
+  const [next, close] = [all.next.bind(all), all.return.bind(all)];
+  // A generator that waits hears of `return` only at its next `yield`.
+  const quit = () => { leave(); return close(); };
+  let hasLoop = false;
+  // A loop gets an iterator of its own: only its `return` says that the body has ended.
+  const loop = { next: () => { hasLoop = true; return next(); }, return: quit, throw: all.throw.bind(all), [Symbol.asyncIterator]: () => loop };
+  return Object.assign(all, {
+    [Symbol.asyncIterator]: () => loop,
+    async return() {
+      if (!hasLoop) return quit();
+      leave();
+      // The body itself may wait for this, so the wait has an end.
+      await new Promise((done) => {
+        const timer = setTimeout(done, options.ttlMs ?? TTL_MS);
+        ended.then(() => done(clearTimeout(timer)));
+      });
+      return { done: true, value: undefined };
+    },
+  });
+}
+
+/**
+ * Contends anew whenever a connection is over.
+ *
+ * @param {string} url
+ * @param {string} election
+ * @param {string} id
+ * @param {Options & {signal: AbortSignal}} options
+ * @param {() => void} end
+ * @returns {AsyncGenerator<Leadership, void, void>}
+ */
+async function* tenures(url, election, id, options, end) {
+  try {
+    for (let isFirst = true; !options.signal.aborted; isFirst = false) {
+      try {
+        for await (const leadership of contest(url, election, id, options)) {
+          yield leadership;
+          // The work has stopped by itself.
+          if (leadership.check()) return;
+          if (leadership.askedToHandOver) break;
+        }
+      } catch (error) {
+        if (options.signal.aborted) return;
+        // The id is free again when the former lease is over. A wrong URL or certificate shows at the first try.
+        const mayPass = error instanceof Refused ? error.retryable || error.code === 'duplicate' : !isFirst || isAway(error);
+        if (!mayPass) throw error;
+        if (isFirst) console.warn(`tenure: cannot contend for ${election} yet, trying on: ${/** @type {any} */ (error).cause ?? error}`);
       }
-    } catch (error) {
-      // The id is free again when the former lease is over.
-      const mayPass = !(error instanceof Refused) || error.retryable || error.code === 'duplicate';
-      if (isFirst || !mayPass) throw error;
+      if (!options.signal.aborted) await sleep(500);
     }
-    await sleep(500);
+  } finally {
+    end();
   }
 }
 
@@ -119,17 +173,20 @@ export async function* campaign(url, election, id, options = {}) {
  * @param {string} url
  * @param {string} election
  * @param {string} id
- * @param {Options} options
+ * @param {Options & {signal: AbortSignal}} options
  * @returns {AsyncGenerator<Leadership, void, void>}
  */
 async function* contest(url, election, id, options) {
-  const { token, ttlMs = 4800, ...standing } = options;
+  const { token, ttlMs = TTL_MS, signal, ...standing } = options;
   const path = `/v1/elections/${encodeURIComponent(election)}/candidates/${encodeURIComponent(id)}`;
   // A check that fails to come for a ttl ends the tenure: a process that hangs does not lead on.
   const query = new URLSearchParams({ ttl_ms: String(ttlMs), checks: 'true' });
   for (const [name, value] of Object.entries(standing)) if (value != null) query.set(name, String(value));
   const connection = new AbortController();
-  const response = await ask(url, token, 'PUT', `${path}?${query}`, { signal: connection.signal });
+  const hangUp = () => connection.abort();
+  signal.addEventListener('abort', hangUp);
+  const response = await ask(url, token, 'PUT', `${path}?${query}`, { signal: connection.signal })
+    .finally(() => signal.removeEventListener('abort', hangUp));
   /** @type {Leadership | null} */
   let present = null;
   let isOpen = true;
@@ -178,10 +235,16 @@ async function* contest(url, election, id, options) {
       if (present === leadership) await Promise.race([sleep(ttlMs / (isShort ? 32 : 8)), changed()]);
     }
   };
+  // The checks go on while the body ends, so that a slow one keeps others out.
+  const stopWork = () => {
+    if (present) present.askedToHandOver = true;
+    tell();
+  };
+  signal.addEventListener('abort', stopWork);
   listen();
   keepChecking();
   try {
-    while (isOpen || present) {
+    while (!signal.aborted && (isOpen || present)) {
       const leadership = /** @type {Leadership | null} */ (present);
       if (leadership && !leadership.isOver && isAhead(leadership.until)) yield leadership;
       else if (isOpen) await changed();
@@ -190,6 +253,7 @@ async function* contest(url, election, id, options) {
   } finally {
     const held = /** @type {Leadership | null} */ (present);
     isOpen = false;
+    signal.removeEventListener('abort', stopWork);
     // Before it is said: then another one may lead.
     if (held) held.isOver = true;
     tell();
