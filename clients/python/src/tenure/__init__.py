@@ -1,0 +1,33 @@
+"""Leader election with Tenure, for threads and asyncio.
+
+A body is told to stop before its lease ends, and leadership is released only after it has returned.
+"""
+
+from ._campaign import Attempt, Campaign
+from ._errors import Error, Refused, Unavailable
+from ._leadership import Leadership
+from ._local import LocalNode
+from ._observe import Leader, aleader, aobserve, leader, observe
+from ._ports import Ports
+
+__version__ = "0.1.0"
+__all__ = [
+    "Attempt",
+    "Campaign",
+    "Error",
+    "Leader",
+    "Leadership",
+    "LocalNode",
+    "Ports",
+    "Refused",
+    "Unavailable",
+    "aleader",
+    "aobserve",
+    "campaign",
+    "leader",
+    "local",
+    "observe",
+]
+
+campaign = Campaign
+local = LocalNode

@@ -1,0 +1,170 @@
+"""Where elections are: the list of ports, and the order in which they are tried."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import random
+import re
+from collections.abc import Sequence
+from typing import Any, Protocol, Union
+from urllib.parse import quote, urlsplit
+
+from ._credentials import Credentials
+from ._engine import log
+from ._errors import Error, Refused, Unavailable
+from ._http import HttpPort
+
+File = Union[str, "os.PathLike[str]", None]
+USUAL_PORT = "127.0.0.1:7480"
+
+
+class Stream(Protocol):
+    """A request with a connection of its own."""
+
+    async def request(self, method: str, path: str, last_event: str = "") -> None: ...
+    async def json(self) -> dict[str, Any]: ...
+    async def line(self) -> bytes: ...
+    def close(self) -> None: ...
+
+
+class Port(Protocol):
+    """What the test double replaces."""
+
+    def connection(self) -> Stream: ...
+    async def ask(self, method: str, path: str) -> dict[str, Any]: ...
+
+
+class Ports:
+    """HTTP ports of one cluster, and what they want to be shown.
+
+    What is not given comes from TENURE_HTTP, TENURE_HTTP_TOKEN_FILE, TENURE_HTTP_CA,
+    TENURE_HTTP_CERT and TENURE_HTTP_KEY.
+    """
+
+    def __init__(
+        self,
+        urls: str | Sequence[str] | None = None,
+        *,
+        token: str | None = None,
+        token_file: File = None,
+        ca: File = None,
+        cert: File = None,
+        key: File = None,
+    ) -> None:
+        def file(given: File, name: str) -> str | None:
+            path = given or os.environ.get(f"TENURE_HTTP_{name}")
+            return os.path.abspath(path) if path else None
+
+        files = file(token_file, "TOKEN_FILE"), file(ca, "CA"), file(cert, "CERT"), file(key, "KEY")
+        credentials = Credentials(token, *files)
+        if urls is None:
+            urls = os.environ.get("TENURE_HTTP", "").strip() or USUAL_PORT
+        ports = [_port(url, credentials) for url in _split(urls)]
+        try:
+            credentials.bearer()
+            if any(port.secure for port in ports):
+                credentials.context()
+        except Unavailable as error:
+            raise Error(str(error)) from None
+        self._ports: Sequence[Port] = ports
+
+    def __repr__(self) -> str:
+        return f"<tenure.Ports {', '.join(map(str, self._ports))}>"
+
+
+At = Union[str, Sequence[str], Ports, None]
+# Test doubles and local nodes whose `with` block is open. The last one replaces TENURE_HTTP.
+defaults: list[Ports] = []
+
+
+def find(at: At) -> Ports:
+    if isinstance(at, Ports):
+        return at
+    return defaults[-1] if at is None and defaults else Ports(at)
+
+
+def _split(urls: str | Sequence[str]) -> list[str]:
+    text = urls if isinstance(urls, str) else " ".join(urls)
+    if "@" in text:
+        raise Error(
+            "a URL of a port has user:password@ in it, which would show in logs; "
+            "put the token into a file and name that in TENURE_HTTP_TOKEN_FILE"
+        )
+    found = text.replace(",", " ").split()
+    if not found:
+        raise Error(f"the list of ports is empty; name one, such as {USUAL_PORT}")
+    return found
+
+
+def _port(url: str, credentials: Credentials) -> HttpPort:
+    example = f"name the --http address of a node or of `tenure agent`, such as {USUAL_PORT}"
+    if re.search("[?#]", url):
+        raise Error(f"a URL of a port has ? or # in it; {example}")
+    try:
+        parts = urlsplit(url if "://" in url else f"http://{url}")
+        if parts.scheme not in ("http", "https"):
+            raise Error(f"{parts.scheme}:// names a store, which speaks no HTTP; {example}")
+        secure, host = parts.scheme == "https", (parts.hostname or "").encode("idna").decode()
+        number = parts.port or (443 if secure else 80)
+        if not host:
+            raise ValueError("it has no host")
+    except ValueError as error:
+        raise Error(f"{url} is no URL: {error}; {example}") from None
+    return HttpPort(secure, host, number, quote(parts.path.rstrip("/"), "/%"), credentials)
+
+
+def election_path(election: str) -> str:
+    return f"/v1/elections/{quote(election, safe='')}"
+
+
+# What was logged and is not mended yet: a hundred campaigns say it once.
+_complaints: set[tuple[int, str]] = set()
+
+
+class Route:
+    """Goes round the ports."""
+
+    def __init__(self, ports: Ports) -> None:
+        self._ports, self._index, self._failures = ports._ports, 0, 0
+        self._name = ", ".join(map(str, self._ports))
+        self._refusal = ""
+
+    @property
+    def port(self) -> Port:
+        return self._ports[self._index]
+
+    @property
+    def exhausted(self) -> bool:
+        """Whether each port has failed since one worked. The first failure may only be the end of
+        a connection, so it does not count."""
+        return self._failures > len(self._ports)
+
+    def rewind(self) -> None:
+        """The first port is the one on this host, if any is."""
+        self._index = 0
+
+    def works(self) -> None:
+        self._failures, self._refusal = 0, ""
+        if (os.getpid(), self._name) in _complaints:
+            _complaints.remove((os.getpid(), self._name))
+            log.warning("Tenure answers again, at %s", self.port)
+
+    async def fails(self, error: Error) -> None:
+        """Turns to the next port, with a pause after each round."""
+        self._failures += 1
+        self._index = (self._index + 1) % len(self._ports)
+        if isinstance(error, Refused) and not error.retryable:
+            if self._refusal != error.code:
+                self._refusal = error.code
+                log.warning("%s. Trying again", error)
+        elif self.exhausted and (os.getpid(), self._name) not in _complaints:
+            _complaints.add((os.getpid(), self._name))
+            log.warning(
+                "no port of Tenure answers: %s. Trying on; start `tenure node --http ADDRESS` or "
+                "`tenure agent`, or correct TENURE_HTTP",
+                error,
+            )
+        if self._index == 0:
+            # Not the module's generator: applications seed that.
+            await asyncio.sleep(random.SystemRandom().uniform(0.05, 0.4))

@@ -1,0 +1,261 @@
+"""Elections inside this process, for tests and for systems on which no node runs.
+
+Only the port is replaced: campaigns and observers run the code that they run in production.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Any, Callable
+from urllib.parse import parse_qsl, unquote
+
+from ._bell import clock
+from ._engine import call
+from ._errors import Error, Refused, Unavailable
+from ._ports import Ports, defaults
+
+__all__ = ["Store"]
+
+
+class Store(Ports):
+    """Pass it as `at`. In its `with` block, campaigns without `at` use it.
+
+    It elects among the campaigns of this process only; give each an `id` of its own.
+    """
+
+    def __init__(self) -> None:
+        self._memory = _Memory()
+        self._ports = [self._memory]
+
+    def __enter__(self) -> Store:
+        defaults.append(self)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        defaults.remove(self)
+
+    def hand_over(self, election: str, to: str | None = None) -> None:
+        """Asks the leader to stop, as `tenure transfer` does. Does not wait for it."""
+        self._do(lambda: self._memory.election(election).hand_over(to))
+
+    def revoke(self, election: str) -> None:
+        """Ends the tenure. As after `tenure evict`, the next begins when its body has returned or
+        its lease is over."""
+        self._do(lambda: self._memory.election(election).revoke())
+
+    @contextlib.contextmanager
+    def outage(self) -> Iterator[None]:
+        """Breaks all connections, and refuses new ones until the block ends."""
+        self._do(self._memory.cut)
+        try:
+            yield
+        finally:
+            self._memory.is_down = False
+
+    def _do(self, change: Callable[[], None]) -> None:
+        async def on_engine() -> None:
+            change()
+
+        call(on_engine())
+
+
+class _Stream:
+    """A connection to the memory: a candidate's, an observer's, or for one question."""
+
+    def __init__(self, memory: _Memory) -> None:
+        self.id = ""
+        self.query: dict[str, str] = {}
+        self._memory = memory
+        self._election: _Election | None = None
+        self._lines: asyncio.Queue[str | None] = asyncio.Queue()
+
+    @property
+    def ttl(self) -> float:
+        return int(self.query["ttl_ms"]) / 1000
+
+    def say(self, event: str, **fields: object) -> None:
+        self._lines.put_nowait(json.dumps({"event": event, **fields}))
+
+    def show(self, event: dict[str, Any]) -> None:
+        self._lines.put_nowait(f"data: {json.dumps(event)}")
+        self._lines.put_nowait("")
+
+    async def request(self, method: str, path: str, last_event: str = "") -> None:
+        election, rest, self.query = self._memory.find(path)
+        self._election = election
+        if method == "PUT":
+            self.id = rest[1]
+            election.enter(self)
+        elif rest == ["events"]:
+            election.observers.append(self)
+            self.show(election.view("now"))
+
+    async def json(self) -> dict[str, Any]:
+        return self._election.view("now") if self._election else {}
+
+    async def line(self) -> bytes:
+        line = await self._lines.get()
+        if line is None:
+            raise Unavailable(f"{self._memory} closed the connection")
+        return line.encode()
+
+    def close(self) -> None:
+        self._lines.put_nowait(None)
+        if self._election:
+            self._election.drop(self)
+
+
+@dataclass
+class _Election:
+    name: str
+    leader: _Stream | None = None
+    token: int = 0
+    # Until when the leader may believe. After `revoke` or a broken connection that grows no more.
+    told: float = 0.0
+    expiry: asyncio.TimerHandle | None = None
+    heir: str | None = None
+    slot: bytes | None = None
+    waiting: list[_Stream] = field(default_factory=list)
+    observers: list[_Stream] = field(default_factory=list)
+
+    def view(self, event: str) -> dict[str, Any]:
+        leader = self.leader and {
+            "id": self.leader.id,
+            "token": self.token,
+            "value": self.leader.query.get("value", self.leader.id),
+        }
+        view = "led" if leader else "vacant"
+        return {"event": event, "election": self.name, "view": view, "leader": leader}
+
+    def candidate(self, name: str) -> _Stream | None:
+        return next((it for it in (self.leader, *self.waiting) if it and it.id == name), None)
+
+    def enter(self, stream: _Stream) -> None:
+        if self.candidate(stream.id):
+            what = f"{stream.id} contends for {self.name} already; give each campaign its own id"
+            raise Refused(what, "duplicate")
+        slot = stream.query.get("slot")
+        if self.leader and (slot is not None or "wait_ms" in stream.query):
+            raise Refused("another candidate leads", "not_elected")
+        if slot is not None:
+            if self.slot is not None and self.slot >= slot.encode():
+                raise Refused("the slot is taken", "slot_taken")
+            self.slot = slot.encode()
+        stream.say("contends", ttl_ms=int(stream.query["ttl_ms"]))
+        self.waiting.append(stream)
+        self._elect()
+
+    def check(self, stream: _Stream) -> dict[str, Any]:
+        if stream is not self.leader or self.expiry:
+            return {"leads": False}
+        self.told = clock() + stream.ttl
+        return {"leads": True, "token": self.token, "valid_ms": int(stream.ttl * 1000)}
+
+    def release(self, stream: _Stream, token: str | None) -> None:
+        if token != (str(self.token) if stream is self.leader else None):
+            raise Refused("the tenure has another token", "token_changed")
+        if stream is self.leader:
+            self._vacate("resigned")
+        stream.close()
+
+    def drop(self, stream: _Stream) -> None:
+        for streams in (self.waiting, self.observers):
+            if stream in streams:
+                streams.remove(stream)
+        if stream is self.leader:
+            self._run_out()
+
+    def hand_over(self, to: str | None) -> None:
+        leader = self._leader()
+        if to is not None and self.candidate(to) not in self.waiting:
+            raise Error(f"{to} does not wait for {self.name}; start its campaign first")
+        self.heir = to
+        leader.say("hand_over", token=self.token)
+
+    def revoke(self) -> None:
+        self._leader().say("lost", token=self.token, reason="evicted")
+        self._run_out()
+
+    def _leader(self) -> _Stream:
+        if self.leader is None:
+            raise Error(f"nobody leads {self.name}; wait until a body has started")
+        return self.leader
+
+    def _run_out(self) -> None:
+        if not self.expiry:
+            left = self.told - clock()
+            self.expiry = asyncio.get_running_loop().call_later(left, self._vacate, "expired")
+
+    def _vacate(self, event: str) -> None:
+        if self.expiry:
+            self.expiry.cancel()
+        self.leader = self.expiry = None
+        self._show(event)
+        self._elect()
+
+    def _elect(self) -> None:
+        def standing(it: _Stream) -> tuple[bool, int, int]:
+            return (
+                it.id == self.heir,
+                int(it.query.get("priority", 0)),
+                int(it.query.get("rank", 0)),
+            )
+
+        if self.waiting and not self.leader:
+            self.leader = max(self.waiting, key=standing)
+            self.waiting.remove(self.leader)
+            self.token, self.told, self.heir = self.token + 1, 0.0, None
+            self.leader.say("elected", token=self.token)
+            self._show("elected")
+
+    def _show(self, event: str) -> None:
+        for observer in self.observers:
+            observer.show(self.view(event))
+
+
+class _Memory:
+    """Stands in for a port. It is used on the engine only, so it needs no lock."""
+
+    def __init__(self) -> None:
+        self.is_down = False
+        self._elections: dict[str, _Election] = {}
+
+    def __str__(self) -> str:
+        return "tenure.testing.Store"
+
+    def election(self, name: str) -> _Election:
+        return self._elections.setdefault(name, _Election(name))
+
+    def find(self, target: str) -> tuple[_Election, list[str], dict[str, str]]:
+        """The election of a request, the rest of its path, and its parameters."""
+        if self.is_down:
+            raise Unavailable(f"{self} plays an outage")
+        path, _, query = target.partition("?")
+        name, *rest = map(unquote, path.split("/")[3:])
+        return self.election(name), rest, dict(parse_qsl(query, keep_blank_values=True))
+
+    def cut(self) -> None:
+        self.is_down = True
+        for it in self._elections.values():
+            for stream in (*it.waiting, *it.observers, it.leader):
+                if stream:
+                    stream.close()
+
+    def connection(self) -> _Stream:
+        return _Stream(self)
+
+    async def ask(self, method: str, path: str) -> dict[str, Any]:
+        if path == "/v1":
+            return {"can": ["wait_ms", "slot"]}
+        election, rest, query = self.find(path)
+        stream = election.candidate(rest[1])
+        if stream is None:
+            raise Refused(f"{rest[1]} does not contend", "no_candidate")
+        if method == "POST":
+            return election.check(stream)
+        election.release(stream, query.get("token"))
+        return {}

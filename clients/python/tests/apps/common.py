@@ -1,0 +1,37 @@
+"""What the applications of the plug-ins' tests share."""
+
+import os
+import signal
+import time
+from typing import Any
+
+import tenure
+
+ELECTION = os.environ["ELECTION"]
+OPTIONS: dict[str, Any] = {"ttl": 3, "hang": 3}
+
+
+def say(word: str, token: int = 0, nanos: int = 0) -> None:
+    os.write(1, f"{word} {token} {nanos or time.time_ns()}\n".encode())
+
+
+def freeze_if_asked() -> None:
+    """Lets a test freeze this process at the worst moment."""
+    if os.path.exists("freeze"):
+        os.remove("freeze")
+        say("freezes")
+        signal.raise_signal(signal.SIGSTOP)
+
+
+def step(leadership: tenure.Leadership) -> bool:
+    now = time.time_ns()
+    if leads := leadership.check():
+        say("work", leadership.token, now)
+    return leads
+
+
+def body(leadership: tenure.Leadership) -> None:
+    while step(leadership):
+        leadership.sleep(0.1)
+    time.sleep(0.3)
+    say("over", leadership.token)

@@ -1,0 +1,166 @@
+"""Real processes, and what they say."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import time
+import urllib.request
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Callable, NamedTuple, TypeVar
+
+T = TypeVar("T")
+HERE = Path(__file__).parent
+PATIENCE = 60
+# For tests that expect one unbroken tenure on a busy machine, and never wait for a lease.
+LONG = 30
+
+
+def until(what: str, found: Callable[[], T | None]) -> T:
+    end = time.monotonic() + PATIENCE
+    while not (result := found()):
+        assert time.monotonic() < end, f"waited in vain for {what}"
+        time.sleep(0.02)
+    return result
+
+
+def free_address() -> str:
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        return f"127.0.0.1:{probe.getsockname()[1]}"
+
+
+def ask(url: str, body: dict[str, Any] | None = None) -> Any:
+    data = None if body is None else json.dumps(body).encode()
+    request = urllib.request.Request(url, data, {"Content-Type": "application/json"})
+    try:
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as answer:
+            return json.load(answer)
+    except urllib.error.HTTPError as error:
+        with error:
+            return json.load(error)
+
+
+class Line(NamedTuple):
+    word: str
+    token: int
+    nanos: int
+
+
+class Process:
+    """A child with a process group of its own, which prints `WORD TOKEN NANOS`."""
+
+    def __init__(self, command: list[str], folder: Path, **variables: str) -> None:
+        self.lines: list[Line] = []
+        self.other = ""
+        self.popen = subprocess.Popen(
+            command,
+            cwd=folder,
+            env={**os.environ, **variables},
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            start_new_session=True,
+        )
+        self._reader = threading.Thread(target=self._read)
+        self._reader.start()
+
+    def _read(self) -> None:
+        for text in self.popen.stdout or ():
+            try:
+                word, token, nanos = text.split()
+                self.lines.append(Line(word, int(token), int(nanos)))
+            except ValueError:
+                self.other += text
+
+    def said(self, word: str) -> list[Line]:
+        return [line for line in self.lines if line.word == word]
+
+    def says(self, word: str, after: int = 0) -> Line:
+        """Waits for the first such line that is later than `after`."""
+        lines = until(word, lambda: [line for line in self.said(word) if line.nanos > after])
+        return lines[0]
+
+    def send(self, number: signal.Signals) -> int:
+        """Sends a signal, and gives the time just before."""
+        now = time.time_ns()
+        self.popen.send_signal(number)
+        return now
+
+    def exit_code(self) -> int:
+        code = self.popen.wait(PATIENCE)
+        self._reader.join(PATIENCE)
+        return code
+
+    def close(self) -> None:
+        if self._reader.is_alive() or self.popen.poll() is None:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(self.popen.pid, signal.SIGKILL)
+        self.exit_code()
+        if self.popen.stdout:
+            self.popen.stdout.close()
+        print(self.popen.args, *self.lines[-20:], self.other, sep="\n")  # Shown after a failure.
+
+
+class Stage:
+    """Starts processes that contend at one port, and ends them."""
+
+    def __init__(self, url: str, folder: Path, election: str) -> None:
+        self.url, self.folder, self.election = url, folder, election
+        self._processes: list[Process] = []
+
+    def start(self, *command: str, **variables: str) -> Process:
+        usual = {"TENURE_HTTP": self.url, "ELECTION": self.election}
+        usual["PYTHONPATH"] = os.pathsep.join([str(HERE / "apps"), os.getenv("PYTHONPATH", "")])
+        self._processes.append(Process(list(command), self.folder, **{**usual, **variables}))
+        return self._processes[-1]
+
+    def python(self, *arguments: str, **variables: str) -> Process:
+        return self.start(sys.executable, *arguments, **variables)
+
+    def worker(self, arguments: str = "", **variables: str) -> Process:
+        return self.python(str(HERE / "worker.py"), self.election, *arguments.split(), **variables)
+
+    def node(self, *arguments: str) -> Process:
+        program = os.environ["TENURE_PROGRAM"]
+        usual = ["--json", "--id=n1", "--data-dir=node", "--listen=127.0.0.1:0"]
+        node = self.start(program, "node", *usual, *arguments)
+        until("the node", lambda: "node_started" in node.other)
+        return node
+
+    def waits(self, count: int = 1) -> list[str]:
+        """Waits until so many candidates are in the queue, and gives their ids."""
+
+        def queue() -> list[str] | None:
+            waiting = ask(f"{self.url}/v1/elections/{self.election}").get("waiting", [])
+            return [it["id"] for it in waiting] if len(waiting) >= count else None
+
+        return until(f"{count} in the queue", queue)
+
+    def operate(self, operation: str, **body: Any) -> None:
+        answer = ask(f"{self.url}/v1/elections/{self.election}/{operation}", body)
+        assert "code" not in answer, answer
+
+    @contextlib.contextmanager
+    def cleared(self) -> Iterator[Stage]:
+        try:
+            yield self
+        finally:
+            for process in self._processes:
+                process.close()
+
+
+def assert_no_stale_work(*processes: Process) -> None:
+    tokens = [it.token for it in sorted(work(*processes), key=lambda it: it.nanos)]
+    assert tokens == sorted(tokens), "work under an old token after a newer one"
+
+
+def work(*processes: Process) -> list[Line]:
+    return [line for process in processes for line in process.said("work")]

@@ -1,0 +1,228 @@
+"""Campaigns inside the test's process, at a real node and at the double."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import queue
+import threading
+import time
+
+import pytest
+from support import LONG, PATIENCE, ask, until
+
+import tenure
+from tenure import Leadership, Ports
+from tenure.testing import Store
+
+
+class Body:
+    """Leads until it is told to stop, and then until the test lets it return."""
+
+    def __init__(self, lingers: bool = False) -> None:
+        self.calls: queue.Queue[Leadership] = queue.Queue()
+        self.may_return = threading.Event()
+        if not lingers:
+            self.may_return.set()
+
+    def __call__(self, leadership: Leadership) -> None:
+        self.calls.put(leadership)
+        leadership.sleep()
+        self.may_return.wait(PATIENCE)
+
+    def next(self) -> Leadership:
+        return self.calls.get(timeout=PATIENCE)
+
+
+def operate(at: Ports, operation: str, election: str) -> None:
+    if isinstance(at, Store):
+        (at.hand_over if operation == "transfer" else at.revoke)(election)
+    else:
+        assert isinstance(at, tenure.LocalNode)
+        url = f"{at.url}/v1/elections/{election}"
+        until("a successor", lambda: ask(url)["waiting"])
+        ask(f"{url}/{operation}", {})
+
+
+def test_a_finished_body_gives_its_result_and_leads_no_more(at: Ports, election: str) -> None:
+    first = tenure.campaign(election, at=at, ttl=LONG).lead(lambda it: it)
+    assert first and not first.check() and first.remaining() == 0
+    second = tenure.campaign(election, at=at, ttl=LONG).lead(lambda it: it.token)
+    assert second and second > first.token
+
+
+def test_an_error_of_the_body_is_raised_after_the_release(at: Ports, election: str) -> None:
+    with pytest.raises(ZeroDivisionError):
+        tenure.campaign(election, at=at, ttl=600).lead(lambda it: 1 // 0)
+    assert tenure.campaign(election, at=at, id="next").lead(lambda it: "led") == "led"
+
+
+def test_names_and_values_come_through(at: Ports, election: str) -> None:
+    name = f"eu/{election}"
+    campaign = tenure.campaign(name, at=at, id="a:1", value="ü &=+%", ttl=LONG)
+    found = campaign.lead(lambda it: (tenure.leader(name, at=at), it.token))
+    assert found and found[0] == tenure.Leader("a:1", found[1], "ü &=+%")
+
+
+def test_close_waits_for_the_body_and_keeps_others_out(at: Ports, election: str) -> None:
+    slow, other = Body(lingers=True), Body()
+    first = tenure.campaign(election, at=at, id="a", ttl=3).start(slow)
+    leadership = slow.next()
+    with tenure.campaign(election, at=at, id="b").start(other):
+        closing = threading.Thread(target=first.close)
+        closing.start()
+        assert not leadership.sleep(PATIENCE)
+        time.sleep(4)  # Longer than the lease.
+        assert closing.is_alive() and other.calls.empty() and leadership.remaining() > 0
+        slow.may_return.set()
+        closing.join()
+        assert leadership.remaining() == 0
+        assert other.next().token > leadership.token
+
+
+@pytest.mark.parametrize("operation", ["transfer", "evict"])
+def test_who_is_told_to_stop_contends_again(at: Ports, election: str, operation: str) -> None:
+    one, other = Body(lingers=True), Body()
+    with tenure.campaign(election, at=at, id="a", ttl=LONG).start(one):
+        first = one.next()
+        with tenure.campaign(election, at=at, id="b", ttl=LONG).start(other):
+            operate(at, operation, election)
+            assert not first.sleep(PATIENCE)
+            assert (first.remaining() > 0) == (operation == "transfer")
+            assert other.calls.empty()
+            one.may_return.set()
+            assert other.next().token > first.token
+        assert one.next().token > first.token
+
+
+def test_close_ends_a_wait(at: Ports, election: str) -> None:
+    body = Body()
+    with tenure.campaign(election, at=at, id="a", ttl=LONG).start(body):
+        body.next()
+        waiting = tenure.campaign(election, at=at, id="b")
+        threading.Timer(0.3, waiting.close).start()
+        assert waiting.lead(lambda it: "led") is None
+        assert waiting.lead(lambda it: "led") is None
+
+
+def test_try_and_slots(at: Ports, election: str) -> None:
+    one, other = (tenure.campaign(election, at=at, id=name, ttl=LONG) for name in "ab")
+    inner = one.try_lead(lambda it: other.try_lead(lambda it: "led"))
+    assert inner == tenure.Attempt(led=True, finished=True, result=tenure.Attempt())
+    assert not inner.result
+    slots = [(one, "03-02"), (other, "03-02"), (other, "03-01"), (other, "03-03")]
+    led = [bool(campaign.try_lead(lambda it: None, slot=slot)) for campaign, slot in slots]
+    assert led == [True, False, False, True]
+
+
+def test_an_async_body_is_cancelled_and_awaited(at: Ports, election: str) -> None:
+    async def main() -> None:
+        began, tidies, may_return = asyncio.Event(), asyncio.Event(), asyncio.Event()
+
+        async def body(leadership: Leadership) -> None:
+            began.set()
+            try:
+                await asyncio.Event().wait()
+            finally:
+                tidies.set()
+                while not may_return.is_set():
+                    with contextlib.suppress(asyncio.CancelledError):
+                        await may_return.wait()
+
+        async def token(leadership: Leadership) -> int:
+            return leadership.token
+
+        leading = asyncio.ensure_future(tenure.campaign(election, at=at, ttl=LONG).lead(body))
+        await began.wait()
+        async with tenure.campaign(election, at=at, id="b") as other:
+            following = asyncio.ensure_future(other.lead(lambda it: token(it)))
+            for _ in range(3):
+                leading.cancel()
+                await tidies.wait()
+                await asyncio.sleep(0.2)
+            assert not leading.done() and not following.done()
+            may_return.set()
+            assert await following
+        await asyncio.wait([leading])
+        assert leading.cancelled()
+
+    asyncio.run(main())
+
+
+def test_an_async_body_starts_again_after_a_loss() -> None:
+    async def main(store: Store) -> None:
+        async def body(leadership: Leadership) -> int:
+            if leadership.token == 1:
+                store.revoke("jobs")
+                await asyncio.Event().wait()
+            found = await tenure.aleader("jobs")
+            return found.token if found else 0
+
+        assert await tenure.campaign("jobs").lead(body) == 2
+
+    with Store() as store:
+        asyncio.run(main(store))
+
+
+def test_a_body_that_fails_after_a_loss_is_logged(caplog: pytest.LogCaptureFixture) -> None:
+    def body(leadership: Leadership) -> int:
+        if leadership.token == 1:
+            store.revoke("jobs")
+            leadership.sleep()
+            raise RuntimeError("fenced off")
+        return leadership.token
+
+    with Store() as store:
+        assert tenure.campaign("jobs").lead(body) == 2
+    assert "fenced off" in caplog.text
+
+
+def test_start_outlives_an_error(caplog: pytest.LogCaptureFixture) -> None:
+    tokens = []
+
+    def body(leadership: Leadership) -> None:
+        tokens.append(leadership.token)
+        assert leadership.token > 1, "the first call fails"
+
+    with Store(), tenure.campaign("jobs").start(body):
+        until("a second call", lambda: len(tokens) == 2)
+    assert "the first call fails" in caplog.text
+
+
+def test_a_coroutine_that_nothing_awaits_is_an_error() -> None:
+    with Store(), pytest.raises(TypeError, match="async def"):
+        tenure.campaign("jobs").lead(lambda it: asyncio.sleep(0)).close()
+
+
+def test_an_outage_is_said_once_and_is_not_a_no(caplog: pytest.LogCaptureFixture) -> None:
+    body = Body()
+    with Store() as store, tenure.campaign("jobs", ttl=2).start(body):
+        first, events = body.next(), tenure.observe("jobs")
+        assert next(events)["leader"]["token"] == first.token
+        with store.outage():
+            assert not first.sleep(PATIENCE)
+            assert next(events)["view"] == "unknown"
+            with pytest.raises(tenure.Unavailable):
+                tenure.leader("jobs")
+            with pytest.raises(tenure.Unavailable):
+                tenure.campaign("other").try_lead(body, timeout=1)
+        assert body.next().token > first.token
+        assert next(events)["event"] == "now"
+    said = [it.message for it in caplog.records if it.levelno == logging.WARNING]
+    assert sum("no port of Tenure answers" in it for it in said) == 1
+    assert sum("answers again" in it for it in said) == 1
+
+
+def test_observers_follow(at: Ports, election: str) -> None:
+    async def now() -> str:
+        async for event in tenure.aobserve(election, at=at):
+            return str(event["leader"]["id"])
+        raise AssertionError
+
+    events = tenure.observe(election, at=at)
+    assert next(events)["leader"] is None
+    with tenure.campaign(election, at=at, id="a", ttl=LONG).start(Body()):
+        assert next(it for it in events if it["leader"])["leader"]["id"] == "a"
+        assert asyncio.run(now()) == "a"
+    assert next(it for it in events if not it["leader"])["view"] == "vacant"

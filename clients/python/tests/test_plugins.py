@@ -1,0 +1,141 @@
+"""The plug-ins in their real frameworks: two instances, a freeze and SIGTERM."""
+
+from __future__ import annotations
+
+import os
+import queue
+import time
+from datetime import datetime, timedelta, timezone
+from signal import SIGCONT, SIGSTOP, SIGTERM
+from typing import Callable
+
+import pytest
+from apscheduler.executors.pool import ProcessPoolExecutor
+from support import PATIENCE, Process, Stage, assert_no_stale_work, until
+
+import tenure.apscheduler
+import tenure.testing
+
+DJANGO = {"DJANGO_SETTINGS_MODULE": "settings"}
+
+
+def play(stage: Stage, start: Callable[[str], Process], freezes_itself: bool) -> list[Process]:
+    """The first leads and freezes; the second leads and gets SIGTERM; the first leads again."""
+    first = start("a")
+    first.says("work")
+    second = start("b")
+    stage.waits()
+    assert not second.said("work")
+    if freezes_itself:
+        (stage.folder / "freeze").touch()
+        frozen = first.says("freezes").nanos
+    else:
+        first.send(SIGSTOP)
+    second.says("work", after=second.says("work").nanos)
+    thawed = first.send(SIGCONT)
+    stage.waits()
+    second.says("work", after=time.time_ns())
+    stopped = second.send(SIGTERM)
+    again = first.says("work", after=frozen if freezes_itself else thawed)
+    assert again.nanos > stopped, "it worked after the thaw"
+    assert second.exit_code() in (0, -SIGTERM)  # uvicorn raises the signal again at its end.
+    assert again.nanos > max(it.nanos for it in second.lines if it.word != "ran")
+    # APScheduler logs each job that is cancelled or not started.
+    assert "Traceback" not in second.other or "raised an exception" in second.other
+    return [first, second]
+
+
+@pytest.mark.parametrize("thread", ["", "yes"], ids=["task", "thread"])
+def test_fastapi(stage: Stage, thread: str) -> None:
+    def start(name: str) -> Process:
+        return stage.python("-m", "uvicorn", "web:app", f"--uds={name}.sock", THREAD=thread)
+
+    first, second = play(stage, start, freezes_itself=False)
+    assert second.lines[-1].word == "over"
+    assert_no_stale_work(first, second)
+
+
+def test_django(stage: Stage) -> None:
+    first, second = play(stage, lambda _: stage.python("-m", "django", "bill", **DJANGO), False)
+    assert second.lines[-1].word == "over" and second.exit_code() == 0
+    assert_no_stale_work(first, second)
+
+
+@pytest.mark.parametrize("kind", ["BackgroundScheduler", "BlockingScheduler", "AsyncIOScheduler"])
+def test_apscheduler(stage: Stage, kind: str) -> None:
+    first, second = play(stage, lambda _: stage.python("-m", "jobs", kind), freezes_itself=True)
+    first.says("ran", after=time.time_ns())
+    seconds = [line.token for line in first.said("ran") + second.said("ran")]
+    assert len(seconds) == len(set(seconds)), "a job ran twice"
+    assert len(second.said("over")) == len(second.said("work"))
+    assert_no_stale_work(first, second)
+
+
+def test_apscheduler_refuses_jobs_in_other_processes() -> None:
+    executors = {"default": ProcessPoolExecutor(1)}
+    with tenure.testing.Store(), pytest.raises(tenure.Error, match="use threads"):
+        tenure.apscheduler.BackgroundScheduler(tenure.campaign("a"), executors=executors).start()
+    executors["default"].shutdown()
+
+
+tokens: queue.Queue[int] = queue.Queue()
+
+
+def note_token() -> None:
+    tokens.put(tenure.apscheduler.leadership().token)
+
+
+def test_apscheduler_leaves_a_shared_store_to_the_leader(stage: Stage) -> None:
+    def hold(leadership: tenure.Leadership) -> None:
+        scheduler.start()
+        due = datetime.now(timezone.utc) - timedelta(seconds=5)
+        scheduler.add_job(note_token, "date", run_date=due, misfire_grace_time=600)
+        time.sleep(0.5)
+        assert tokens.empty() and scheduler.get_jobs()
+
+    stores = {"default": {"type": "sqlalchemy", "url": f"sqlite:///{stage.folder}/jobs"}}
+    with tenure.testing.Store():
+        campaign = tenure.campaign("jobs", id="b", ttl=30)
+        scheduler = tenure.apscheduler.BackgroundScheduler(campaign, jobstores=stores)
+        tenure.campaign("jobs", id="a", ttl=30).lead(hold)
+        assert tokens.get(timeout=PATIENCE) == 2
+        until("the job's removal", lambda: not scheduler.get_jobs())
+        scheduler.shutdown()
+
+
+def beat(stage: Stage, name: str, **variables: str) -> Process:
+    return stage.python(
+        "-m", "celery", "-A", "tasks", "beat", "-S", "tenure", "-s", name, **variables
+    )
+
+
+def test_celery_beat(stage: Stage) -> None:
+    assert stage.python("-m", "tasks", "b").exit_code() == 0
+    first, second = play(stage, lambda name: beat(stage, name, SCHEDULER="tasks:Freezing"), True)
+    assert "often is not sent" in first.other
+    assert not second.said("daily"), "it sent what was due under other leaders"
+    assert second.exit_code() == 0
+
+
+def test_celery_beat_runs_the_scheduler_of_django(stage: Stage) -> None:
+    assert stage.python("-m", "django", "migrate", **DJANGO).exit_code() == 0
+    first = beat(stage, "a", SCHEDULER="django", **DJANGO)
+    first.says("work")
+    second = beat(stage, "b", SCHEDULER="django", **DJANGO)
+    stage.waits()
+    first.send(SIGTERM)
+    assert first.exit_code() == 0
+    assert second.says("work").nanos > first.said("work")[-1].nanos
+
+
+def test_one_worker_of_a_preloading_gunicorn_leads(stage: Stage) -> None:
+    options = "-w 3 --preload -b unix:web.sock -c python:preloaded preloaded:app"
+    server = stage.python("-m", "gunicorn", *options.split(), HOME=str(stage.folder))
+    leader = server.says("pid")
+    stage.waits(2)
+    assert [line.token for line in server.said("inherits")] == [0, 0, 0]
+    os.kill(leader.token, SIGTERM)
+    assert server.says("pid", after=leader.nanos).nanos > server.says("over").nanos
+    master = tenure.leader(f"{stage.election}-master", at=stage.url)
+    assert master and master.id.endswith(f"-{server.popen.pid}")
+    assert_no_stale_work(server)

@@ -1,0 +1,162 @@
+"""Finding a port, proving who one is, and answers that no good port gives."""
+
+from __future__ import annotations
+
+import contextlib
+import socketserver
+import subprocess
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from support import LONG, Stage, free_address, until
+
+import tenure
+
+SECRET = "0123456789abcdef-s3cret-0123456789abcdef"
+
+
+def leads(at: tenure.Ports | str) -> bool:
+    return bool(tenure.campaign("jobs", at=at, ttl=LONG).lead(lambda it: True))
+
+
+@pytest.mark.parametrize(
+    ("urls", "words"),
+    [
+        (f"https://me:{SECRET},x@localhost", "TENURE_HTTP_TOKEN_FILE"),
+        (f"http://localhost/?token={SECRET}", r"has \?"),
+        ("tenure://127.0.0.1:7400,127.0.0.1:7401", "speaks no HTTP"),
+        ("localhost:port", "is no URL"),
+        ("http://", "no host"),
+        (" , ", "empty"),
+    ],
+)
+def test_a_bad_url_is_explained(urls: str, words: str) -> None:
+    with pytest.raises(tenure.Error, match=words) as error:
+        tenure.Ports(urls)
+    assert SECRET not in str(error.value)
+
+
+def test_a_bad_token_is_explained_and_not_shown(tmp_path: Path) -> None:
+    (tmp_path / "empty").write_text("# no token\n")
+    for token, file in [(f"{SECRET}\nX: y", None), (None, SECRET), (None, tmp_path / "empty")]:
+        with pytest.raises(tenure.Error, match="token") as error:
+            tenure.Ports("localhost", token=token, token_file=file)
+        assert SECRET not in str(error.value)
+
+
+def test_a_refusal_ends_the_campaign_with_its_words(node: tenure.LocalNode) -> None:
+    with pytest.raises(tenure.Refused, match="ttl") as error:
+        tenure.campaign("jobs", at=node, ttl=0.001).lead(lambda it: None)
+    assert error.value.code == "bad_request"
+
+
+def test_proxy_variables_are_ignored(stage: Stage) -> None:
+    proxy = f"http://{free_address()}"
+    assert stage.worker("--steps 1", http_proxy=proxy, no_proxy="").exit_code() == 0
+
+
+def certificates(folder: Path) -> None:
+    def issue(name: str, *more: str) -> None:
+        command = "openssl req -x509 -nodes -days 2 -newkey ec -pkeyopt ec_paramgen_curve:P-256"
+        own = ["-subj", f"/CN={name}", "-keyout", f"{name}.key", "-out", f"{name}.crt"]
+        subprocess.run([*command.split(), *own, *more], cwd=folder, check=True, capture_output=True)
+
+    leaf = ["-addext", "basicConstraints=CA:FALSE", "-addext", "subjectAltName=IP:127.0.0.1"]
+    issue("ca", "-addext", "keyUsage=keyCertSign")
+    issue("stranger", *leaf)
+    for name in ("tls", "client"):
+        issue(name, "-CA", "ca.crt", "-CAkey", "ca.key", *leaf)
+
+
+def test_tls_and_tokens(stage: Stage, node: tenure.LocalNode) -> None:
+    folder, address = stage.folder, free_address()
+    url, ca, file = f"https://{address}", folder / "ca.crt", folder / "token"
+    certificates(folder)
+    file.write_text(SECRET)
+    file.chmod(0o600)
+    stage.node(f"--http={address}", "--http-certs=.", "--http-token-file=token")
+
+    assert leads(tenure.Ports(url, ca=ca, cert=folder / "client.crt", key=folder / "client.key"))
+    for encoding in ("utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"):
+        (folder / "saved").write_bytes(f"# mine\r\n\r\n  {SECRET} \r\n".encode(encoding))
+        assert leads(tenure.Ports(url, ca=ca, token_file=folder / "saved"))
+    with pytest.raises(tenure.Refused, match="TENURE_HTTP_TOKEN_FILE") as error:
+        leads(tenure.Ports(url, ca=ca, token=f"wrong-{SECRET}"))
+    assert SECRET not in str(error.value)
+    with pytest.raises(tenure.Error, match="TENURE_HTTP_CA"):
+        leads(url)
+    with pytest.raises(tenure.Error, match="TENURE_HTTP_CERT"):
+        leads(tenure.Ports(url, ca=ca, cert=folder / "stranger.crt", key=folder / "stranger.key"))
+    with pytest.raises(tenure.Error, match="cannot be used"):
+        tenure.Ports(url, cert=folder / "client.crt", key=folder / "tls.key")
+    with pytest.raises(tenure.Error, match="does not speak TLS"):
+        leads(node.url.replace("http:", "https:"))
+
+
+@contextlib.contextmanager
+def scripted(lines: bytes, check: bytes) -> Iterator[tuple[str, list[str]]]:
+    """A released port with fixed answers. Gives its URL, and the requests that it has seen."""
+
+    class Handler(socketserver.StreamRequestHandler):
+        def handle(self) -> None:
+            request = self.rfile.readline().decode()
+            while self.rfile.readline().strip():
+                pass
+            requests.append(request)
+            answers = {"GET": b"404 No\r\n\r\n", "PUT": b"200 OK\r\n\r\n" + lines}
+            if request.startswith("POST"):
+                self.rfile.read(2)
+            with contextlib.suppress(OSError):
+                self.wfile.write(b"HTTP/1.1 " + answers.get(request[:3], b"200 OK\r\n\r\n" + check))
+                if request.startswith("PUT") and lines.endswith((b"\n", b"x")):
+                    self.rfile.read()
+
+    requests: list[str] = []
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.02,)).start()
+        try:
+            yield f"127.0.0.1:{server.server_address[1]}/behind/", requests
+        finally:
+            server.shutdown()
+
+
+ELECTED = b'{"event":"new"}\n{"event":"elected","token":18446744073709551615,"new":[]}\n'
+LEADS = b'{"leads":true,"token":18446744073709551615,"valid_ms":29000,"new":1}'
+
+
+def test_a_released_port_is_sent_only_what_it_knows() -> None:
+    with scripted(ELECTED, LEADS) as (url, requests):
+        assert (
+            tenure.campaign("a/b", id="c", at=url, ttl=LONG).lead(lambda it: it.token) == 2**64 - 1
+        )
+        with pytest.raises(tenure.Error, match="does not offer `wait_ms`"):
+            tenure.campaign("a/b", at=url).try_lead(lambda it: None)
+    path = "/behind/v1/elections/a%2Fb/candidates/c"
+    assert f"PUT {path}?checks=true&ttl_ms=30000 HTTP/1.1\r\n" in requests
+    assert f"DELETE {path}?token={2**64 - 1} HTTP/1.1\r\n" in requests
+
+
+@pytest.mark.parametrize(
+    ("lines", "check", "seen"),
+    [
+        (ELECTED, b'{"leads":false,"token":null,"valid_ms":0}', "POST"),
+        (ELECTED, b'{"leads":true,"token":7,"valid_ms":29000}', "POST"),
+        (ELECTED, LEADS.replace(b"29000", b'"29000"'), "POST"),
+        (ELECTED, LEADS.replace(b"29000", b"100"), "POST"),
+        (ELECTED, LEADS[:-1], "PUT"),
+        (ELECTED[:-1], LEADS, "PUT"),
+        (b"x" * (2 << 20), LEADS, "PUT"),
+    ],
+    ids=["no", "other token", "no number", "no time", "half answer", "half line", "endless line"],
+)
+def test_only_a_whole_check_with_its_token_lets_it_lead(
+    lines: bytes, check: bytes, seen: str
+) -> None:
+    led: list[tenure.Leadership] = []
+    with scripted(lines, check) as (url, requests):
+        campaign = tenure.campaign("jobs", at=url, ttl=2).start(led.append)
+        until("three requests", lambda: led or sum(it.startswith(seen) for it in requests) >= 3)
+        campaign.close()
+    assert not led

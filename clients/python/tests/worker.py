@@ -1,0 +1,165 @@
+"""The worker for the shared cases. Each line of its output is `WORD TOKEN NANOS`."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import contextlib
+import ctypes
+import itertools
+import os
+import selectors
+import signal
+import sys
+import threading
+import time
+from collections.abc import Iterator
+
+import tenure
+
+parser = argparse.ArgumentParser()
+parser.add_argument("election")
+for flag in ("--asyncio", "--rude", "--fork", "--kill"):
+    parser.add_argument(flag, action="store_true")
+parser.add_argument("--try", dest="tries", action="store_true")
+parser.add_argument("--id")
+parser.add_argument("--slot")
+numbers = {
+    "ttl-ms": 5000,
+    "hang-ms": 30000,
+    "step-ms": 50,
+    "steps": 0,
+    "busy-ms": 0,
+    "elections": 0,
+}
+for name, default in numbers.items():
+    parser.add_argument(f"--{name}", type=int, default=default)
+options = parser.parse_args()
+PID, STEP = os.getpid(), options.step_ms / 1000
+ONCE = options.tries or options.slot is not None
+
+
+def say(word: str, token: int = 0, nanos: int = 0) -> None:
+    if os.getpid() == PID or word == "child":
+        os.write(1, f"{word} {token} {nanos or time.time_ns()}\n".encode())
+
+
+def fork(leadership: tenure.Leadership) -> None:
+    if os.fork() == 0:
+        for _ in range(60):
+            if leadership.check():
+                say("child", leadership.token)
+            time.sleep(0.05)
+        sys.exit(0)
+
+
+def steps(leadership: tenure.Leadership) -> Iterator[None]:
+    """Takes a step each time it is asked; the body waits in between."""
+    for step in itertools.count(1):
+        now = time.time_ns()
+        if not leadership.check():
+            return
+        if not options.elections:
+            say("work", leadership.token, now)
+        if step == 1 and options.fork:
+            options.fork = False
+            fork(leadership)
+        if step == 3 and options.busy_ms:
+            busy, options.busy_ms = options.busy_ms, 0
+            ctypes.PyDLL(None).usleep(busy * 1000)
+        yield
+        if step == options.steps:
+            return
+
+
+def body(leadership: tenure.Leadership) -> None:
+    say("elected", leadership.token)
+    try:
+        for _ in steps(leadership):
+            (time.sleep if options.rude else leadership.sleep)(STEP)
+    finally:
+        say("over", leadership.token)
+
+
+async def async_body(leadership: tenure.Leadership) -> None:
+    say("elected", leadership.token)
+    try:
+        for _ in steps(leadership):
+            end = time.monotonic() + STEP
+            while options.rude and time.monotonic() < end:
+                with contextlib.suppress(asyncio.CancelledError):
+                    await asyncio.sleep(end - time.monotonic())
+            await asyncio.sleep(end - time.monotonic())
+    finally:
+        say("over", leadership.token)
+
+
+def in_threads(campaigns: list[tenure.Campaign]) -> None:
+    def stop(*_: object) -> None:
+        for campaign in campaigns:
+            campaign.close(wait=False)
+
+    def lead(campaign: tenure.Campaign) -> None:
+        try:
+            if not ONCE:
+                campaign.lead(body)
+            elif not campaign.try_lead(body, slot=options.slot):
+                say("skipped")
+        except tenure.Error as error:
+            errors.append(error)
+            stop()
+
+    errors: list[tenure.Error] = []
+    signal.signal(signal.SIGTERM, stop)
+    say("started")
+    others = [threading.Thread(target=lead, args=(it,)) for it in campaigns[1:]]
+    for thread in others:
+        thread.start()
+    lead(campaigns[0])
+    for thread in others:
+        thread.join()
+    if errors:
+        raise errors[0]
+
+
+async def in_tasks(campaigns: list[tenure.Campaign]) -> None:
+    async def lead(campaign: tenure.Campaign) -> None:
+        async with campaign:
+            if not ONCE:
+                await campaign.lead(async_body)
+            elif not await campaign.try_lead(async_body, slot=options.slot):
+                say("skipped")
+
+    tasks = [asyncio.ensure_future(lead(campaign)) for campaign in campaigns]
+    asyncio.get_running_loop().add_signal_handler(
+        signal.SIGTERM, lambda: [t.cancel() for t in tasks]
+    )
+    say("started")
+    for outcome in await asyncio.gather(*tasks, return_exceptions=True):
+        if isinstance(outcome, Exception):
+            raise outcome
+
+
+def main() -> None:
+    names = [f"{options.election}-{n}" for n in range(options.elections)] or [options.election]
+    ttl, hang = options.ttl_ms / 1000, options.hang_ms / 1000
+    campaigns = [
+        tenure.campaign(
+            name, id=options.id, ttl=ttl, hang=hang, on_overrun="kill" if options.kill else None
+        )
+        for name in names
+    ]
+    if options.asyncio:
+        # With epoll, a forked child that closes asyncio's loop makes its parent's loop deaf.
+        loop = asyncio.SelectorEventLoop(selectors.PollSelector() if options.fork else None)
+        with contextlib.closing(loop):
+            loop.run_until_complete(in_tasks(campaigns))
+    else:
+        in_threads(campaigns)
+    say("left")
+
+
+try:
+    main()
+except tenure.Error as error:
+    sys.exit(str(error))
