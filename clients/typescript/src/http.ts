@@ -178,8 +178,11 @@ export class HttpPort implements Port {
     const body = method === 'POST' ? '{}' : undefined;
     return new Promise((answered, failed) => {
       signal.throwIfAborted();
-      const request = (this.#isSecure ? https : http).request(this.#url, {
+      const request = (this.#isSecure ? https : http).request({
         ...this.#credentials.tls,
+        // Given the URL itself, `https` of Node 18 ignores the path below.
+        hostname: this.#url.hostname.replace(/^\[|\]$/g, ''),
+        port: this.#url.port,
         method,
         path: this.#prefix + path,
         headers: { ...this.#credentials.headers, ...(body && { 'content-type': 'application/json' }) },
