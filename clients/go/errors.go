@@ -76,7 +76,7 @@ func explain(host string, err error) error {
 	switch {
 	case errors.As(err, new(*tls.CertificateVerificationError)):
 		return final{fmt.Errorf("tenure: the certificate of %s cannot be trusted: %w; name its CA in TENURE_HTTP_CA, and use a name that it lists", host, err)}
-	case errors.Is(err, http.ErrSchemeMismatch):
+	case errors.As(err, new(tls.RecordHeaderError)):
 		return final{fmt.Errorf("tenure: %s does not encrypt: write http://, or start it with --http-certs", host)}
 	case errors.As(err, &alert) && alert.Op == "remote error" && alert.Err.Error() != "tls: internal error":
 		return final{fmt.Errorf("tenure: %s refuses the connection: %w; name a certificate of its CA in TENURE_HTTP_CERT and TENURE_HTTP_KEY", host, err)}

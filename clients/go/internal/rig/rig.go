@@ -1,0 +1,135 @@
+// Package rig starts real nodes for the tests of this module and its plug-in.
+package rig
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"os/exec"
+	"regexp"
+	"testing"
+	"time"
+)
+
+// Patience is the longest wait for something that should come at once.
+const Patience = 40 * time.Second
+
+// Long is a lease that cannot run out while a test waits.
+const Long = 4 * Patience
+
+// Until waits until holds is true.
+func Until(t *testing.T, what string, holds func() bool) {
+	t.Helper()
+	for end := time.Now().Add(Patience); !holds(); time.Sleep(20 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("waited in vain until %s", what)
+		}
+	}
+}
+
+// Next waits for a value.
+func Next[T any](t *testing.T, values <-chan T) T {
+	t.Helper()
+	select {
+	case value := <-values:
+		return value
+	case <-time.After(Patience):
+		t.Fatal("waited in vain for a value")
+		panic("not reached")
+	}
+}
+
+// A Child is a process that ends with its test.
+type Child struct {
+	*exec.Cmd
+	output string
+}
+
+// Start starts a process, with variables added to its environment.
+func Start(t *testing.T, env []string, words ...string) *Child {
+	t.Helper()
+	output, err := os.CreateTemp(t.TempDir(), "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer output.Close()
+	child := &Child{exec.Command(words[0], words[1:]...), output.Name()}
+	child.Env, child.Stdout, child.Stderr = append(os.Environ(), env...), output, output
+	if err := child.Start(); err != nil {
+		t.Fatalf("%v; TENURE_PROGRAM names the program `tenure`", err)
+	}
+	t.Cleanup(func() {
+		child.Process.Kill()
+		child.Wait()
+		if t.Failed() {
+			t.Logf("%v:\n%s", words, child.Output())
+		}
+	})
+	return child
+}
+
+// Output is what the process has printed so far.
+func (c *Child) Output() string {
+	text, _ := os.ReadFile(c.output)
+	return string(text)
+}
+
+// A Node is a node with an HTTP port.
+type Node struct {
+	*Child
+	URL     string
+	address string
+}
+
+// StartNode starts a cluster of one.
+func StartNode(t *testing.T) *Node { return startNode(t, "--id", "voter") }
+
+// StartRelay starts a node without a vote in the cluster of n.
+func (n *Node) StartRelay(t *testing.T) *Node {
+	return startNode(t, "--id", "relay", "--join", n.address)
+}
+
+func startNode(t *testing.T, flags ...string) *Node {
+	// A node syncs its log, and a disk that others keep busy would stall it for whole leases.
+	dir, err := os.MkdirTemp("/dev/shm", "tenure-go-")
+	if err != nil {
+		dir = t.TempDir()
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	// A node tells the HTTP port that it has got from the system, but not its other one.
+	free, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	free.Close()
+	node := &Node{address: free.Addr().String()}
+	node.Child = Start(t, nil, append([]string{
+		cmp.Or(os.Getenv("TENURE_PROGRAM"), "tenure"), "node", "--voters", "1", "--data-dir", dir,
+		"--listen", node.address, "--http", "127.0.0.1:0", "--die-with-parent", fmt.Sprint(os.Getpid()),
+	}, flags...)...)
+	address := regexp.MustCompile(`(http://127\.0\.0\.1:\d+)/`)
+	Until(t, "the node is ready", func() bool {
+		found := address.FindStringSubmatch(node.Output())
+		if found == nil {
+			return false
+		}
+		node.URL = found[1]
+		answer, err := http.Get(node.URL + "/readyz")
+		return err == nil && answer.Body.Close() == nil && answer.StatusCode == http.StatusOK
+	})
+	return node
+}
+
+// Proxy passes requests on to the node.
+func (n *Node) Proxy() http.Handler {
+	target, _ := url.Parse(n.URL)
+	proxy := httputil.NewSingleHostReverseProxy(target)
+	proxy.ErrorLog = log.New(io.Discard, "", 0)
+	return proxy
+}

@@ -1,0 +1,77 @@
+package tenuretest
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"tenure.example/tenure"
+)
+
+// The functions of this file are called with Port.mu held.
+
+func (p *Port) election(name string) *election {
+	if p.elections[name] == nil {
+		p.elections[name] = &election{observers: map[*outbox]bool{}}
+	}
+	return p.elections[name]
+}
+
+func (e *election) find(id string) *candidate {
+	for _, c := range append([]*candidate{e.leader}, e.waiting...) {
+		if c != nil && c.ID == id {
+			return c
+		}
+	}
+	return nil
+}
+
+func (e *election) event(name string) tenure.Event {
+	if e.leader == nil {
+		return tenure.Event{Name: name, View: tenure.Vacant}
+	}
+	holder := e.leader.Holder
+	return tenure.Event{Name: name, View: tenure.Led, Leader: &holder}
+}
+
+func (e *election) announce(name string) {
+	for observer := range e.observers {
+		observer.put(e.event(name))
+	}
+}
+
+func (p *Port) enter(e *election, c *candidate) {
+	e.waiting = append(e.waiting, c)
+	slices.SortStableFunc(e.waiting, func(a, b *candidate) int { return cmp.Compare(b.priority, a.priority) })
+	p.elect(e)
+}
+
+func (p *Port) elect(e *election) {
+	if e.leader != nil || len(e.waiting) == 0 {
+		return
+	}
+	p.token++
+	e.leader, e.waiting = e.waiting[0], e.waiting[1:]
+	e.leader.Token, e.leader.Since = p.token, time.Now()
+	e.leader.lines.put(object{"event": "elected", "token": p.token})
+	e.announce("elected")
+}
+
+func (p *Port) remove(e *election, c *candidate) {
+	e.waiting = slices.DeleteFunc(e.waiting, func(other *candidate) bool { return other == c })
+	if e.leader == c {
+		e.leader = nil
+		e.announce("ended")
+		p.elect(e)
+	}
+}
+
+// outwait removes a candidate when it cannot believe in its lease any longer.
+func (p *Port) outwait(e *election, c *candidate) {
+	c.lost = true
+	time.AfterFunc(time.Until(c.told), func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.remove(e, c)
+	})
+}
