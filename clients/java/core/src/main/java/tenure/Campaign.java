@@ -63,8 +63,8 @@ public final class Campaign implements AutoCloseable {
             return CompletableFuture.completedFuture(Outcome.STOPPED);
         }
         // What the application chains to the future must not run on the loop.
-        var future = begun.end()
-                .whenCompleteAsync((outcome, error) -> {}, work -> Loop.thread("tenure-end", work).start());
+        var future = begun.end().whenCompleteAsync((outcome, error) -> {}, work -> Loop.thread("tenure-end", work)
+                .start());
         future.whenComplete((outcome, error) -> begun.stop());
         return future;
     }

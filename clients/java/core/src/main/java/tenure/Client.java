@@ -168,6 +168,11 @@ public final class Client {
          * @throws TenureException if a URL or a file cannot be used
          */
         public Client build() {
+            // Before the list is split: a password may hold commas.
+            if (urls.contains("@")) {
+                throw unusable("a URL has a user or a password in it, which Tenure does not take."
+                        + " Give the token in TENURE_HTTP_TOKEN_FILE, token() or tokenFile()");
+            }
             List<String> bases = Arrays.stream(urls.split("[,\\s]+"))
                     .filter(url -> !url.isEmpty())
                     .map(Builder::base)
@@ -191,7 +196,11 @@ public final class Client {
                     .executor(Loop.pool("tenure-http", 2))
                     .sslContext(Tls.context(ca, certificate, key == null ? certificate : key))
                     .build();
-            return new Client(bases.stream().<Port>map(url -> new HttpPort(url, http, secret)).toList(), ThisProcess.id());
+            return new Client(
+                    bases.stream()
+                            .<Port>map(url -> new HttpPort(url, http, secret))
+                            .toList(),
+                    ThisProcess.id());
         }
 
         /** No message repeats the URL: it may hold a secret. */
@@ -205,10 +214,6 @@ public final class Client {
             if (!scheme.equals("http") && !scheme.equals("https")) {
                 throw unusable("a URL begins with neither http:// nor https://."
                         + " For another store, start tenure agent and name its --http address");
-            }
-            if (whole.contains("@")) {
-                throw unusable("a URL has a user or a password in it, which Tenure does not take."
-                        + " Give the token in TENURE_HTTP_TOKEN_FILE, token() or tokenFile()");
             }
             String malformed = "a URL is not of the form http://HOST:PORT/PATH. Leave out what follows ? or #,"
                     + " and use an address for a host with _ in its name, which Java refuses";

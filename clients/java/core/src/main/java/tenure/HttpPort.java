@@ -34,6 +34,8 @@ final class HttpPort implements Port {
     private final HttpClient http;
     private final Supplier<String> token;
     private final ThreadPoolExecutor lanes = Loop.pool("tenure-ask", LANES);
+    /** Questions of the application have lanes of their own: however many there are, no check waits behind them. */
+    private final ThreadPoolExecutor viewLanes = Loop.pool("tenure-view", LANES);
 
     HttpPort(String url, HttpClient http, Supplier<String> token) {
         this.url = url;
@@ -51,13 +53,15 @@ final class HttpPort implements Port {
         var exchange = new Exchange(null, answer, failure);
         exchange.timer = Loop.after(millis, () -> exchange.fail(broken("no answer within " + millis + " ms")));
         // Not sendAsync: that finishes on the application's common pool, or on a new thread for each request.
-        exchange.send(() -> http.send(build(request), head -> exchange.begin(head.statusCode())));
+        boolean isView = request.method().equals("GET") && !request.path().isEmpty();
+        exchange.send(
+                isView ? viewLanes : lanes, () -> http.send(build(request), head -> exchange.begin(head.statusCode())));
     }
 
     @Override
     public Stream open(Request request, Consumer<String> line, Consumer<TenureException> end) {
         var exchange = new Exchange(line, null, end);
-        exchange.send(() -> {
+        exchange.send(lanes, () -> {
             var sent = http.sendAsync(build(request), head -> exchange.begin(head.statusCode()));
             sent.whenComplete((response, error) -> exchange.onError(error));
             Loop.run(() -> exchange.cancelsOnClose(sent));
@@ -79,8 +83,10 @@ final class HttpPort implements Port {
             built.header("Authorization", "Bearer " + secret);
         }
         if (request.method().equals("POST")) {
-            return built.header("Content-Type", "application/json").POST(BodyPublishers.ofString("{}")).build();
+            built.header("Content-Type", "application/json");
         }
+        // A check goes without its `{}`: that would follow the head in a packet of its own, and a port that has
+        // answered by then closes the connection.
         return built.method(request.method(), BodyPublishers.noBody()).build();
     }
 
@@ -124,6 +130,7 @@ final class HttpPort implements Port {
         private final Consumer<TenureException> failure;
         private Future<?> timer = Loop.NEVER;
         private Future<?> sending = Loop.NEVER;
+        private ThreadPoolExecutor pool;
         private FutureTask<Void> queued;
         private Flow.Subscription subscription;
         private volatile int status;
@@ -135,7 +142,8 @@ final class HttpPort implements Port {
             this.failure = failure;
         }
 
-        void send(Sending work) {
+        void send(ThreadPoolExecutor chosen, Sending work) {
+            pool = chosen;
             queued = new FutureTask<>(() -> {
                 try {
                     work.run();
@@ -144,7 +152,7 @@ final class HttpPort implements Port {
                 }
                 return null;
             });
-            lanes.execute(queued);
+            pool.execute(queued);
         }
 
         void cancelsOnClose(Future<?> sent) {
@@ -166,7 +174,7 @@ final class HttpPort implements Port {
             // A whole answer leaves its connection to the next request.
             if (!body.isDone()) {
                 queued.cancel(true);
-                lanes.remove(queued);
+                pool.remove(queued);
                 sending.cancel(true);
                 if (subscription != null) {
                     subscription.cancel();

@@ -40,6 +40,10 @@ final class MemoryPort implements Port {
         return leader != null;
     }
 
+    List<String> candidates(String name) {
+        return election(name).candidates.stream().map(Seat::id).toList();
+    }
+
     private Election election(String name) {
         return elections.computeIfAbsent(name, unused -> new Election());
     }
@@ -99,14 +103,20 @@ final class MemoryPort implements Port {
         String slot = "";
 
         Seat seat(String id) {
-            return candidates.stream().filter(it -> it.id().equals(id)).findAny().orElse(null);
+            return candidates.stream()
+                    .filter(it -> it.id().equals(id))
+                    .findAny()
+                    .orElse(null);
         }
 
         void elect() {
             var standing = Comparator.<Seat>comparingLong(it -> it.number("priority"))
                     .thenComparingLong(it -> it.number("rank"));
             while (leader == null && !candidates.isEmpty()) {
-                Seat next = candidates.stream().sorted(standing.reversed()).findFirst().orElseThrow();
+                Seat next = candidates.stream()
+                        .sorted(standing.reversed())
+                        .findFirst()
+                        .orElseThrow();
                 String wanted = next.request.query().get("slot");
                 if (wanted != null && wanted.compareTo(slot) <= 0) {
                     candidates.remove(next);

@@ -3,7 +3,7 @@ package tenure;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicInteger;
-import java.util.function.BooleanSupplier;
+import java.util.function.Supplier;
 
 /**
  * Elections inside this process, for tests and for development on any system. Its clients are the real ones; only the
@@ -41,11 +41,16 @@ public final class MemoryStore {
         return play(() -> port.handOver(election));
     }
 
-    private static boolean play(BooleanSupplier event) {
-        var told = new CompletableFuture<Boolean>();
+    /** The ids of all who lead or wait, in the order of their arrival. */
+    public List<String> candidates(String election) {
+        return play(() -> port.candidates(election));
+    }
+
+    private static <T> T play(Supplier<T> event) {
+        var told = new CompletableFuture<T>();
         Loop.run(() -> {
-            boolean led = event.getAsBoolean();
-            Loop.run(() -> told.complete(led)); // Behind the line that the event has queued.
+            T result = event.get();
+            Loop.run(() -> told.complete(result)); // Behind the line that the event has queued.
         });
         return told.join();
     }

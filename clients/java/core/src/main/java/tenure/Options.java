@@ -41,7 +41,7 @@ public final class Options {
         return with("hang_ms", millis("hang", length, 10));
     }
 
-    /** For how long {@link Campaign#tryLead} and {@link Campaign#oncePer} wait for their turn; by default not at all. */
+    /** For how long {@link Campaign#tryLead} and {@link Campaign#oncePer} wait for their turn; 0 by default. */
     public Options patience(Duration length) {
         return with("wait_ms", millis("patience", length, 0));
     }

@@ -34,7 +34,11 @@ final class SavedFile {
 
     /** Reads the file as the port does. */
     static String token(Path file) {
-        List<String> lines = text(bytes(file, "token file")).lines().map(String::strip).filter(it -> !it.isEmpty()).toList();
+        List<String> lines = text(bytes(file, "token file"))
+                .lines()
+                .map(String::strip)
+                .filter(it -> !it.isEmpty())
+                .toList();
         // A token that stands alone may begin as a comment does.
         if (lines.size() > 1) {
             lines = lines.stream().filter(it -> !it.startsWith("#")).toList();

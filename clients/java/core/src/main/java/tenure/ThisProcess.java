@@ -29,7 +29,9 @@ final class ThisProcess {
     private static String started() {
         String stat = proc("self/stat");
         // The second field is the program's name in brackets, and may hold blanks.
-        String[] fields = stat == null ? new String[0] : stat.substring(stat.lastIndexOf(')') + 1).strip().split(" ");
+        String[] fields = stat == null
+                ? new String[0]
+                : stat.substring(stat.lastIndexOf(')') + 1).strip().split(" ");
         return fields.length > 19 ? fields[19] : null;
     }
 

@@ -56,7 +56,8 @@ final class Tls {
                         "cannot trust the certificate of " + port + ": " + said
                                 + ". Name its CA in TENURE_HTTP_CA or ca(), and use a host name that it lists");
             }
-            if (cause instanceof SSLException && said.matches(".*fatal alert: (.*certificate.*|unknown_ca|decrypt_error)")) {
+            if (cause instanceof SSLException
+                    && said.matches(".*fatal alert: (.*certificate.*|unknown_ca|decrypt_error)")) {
                 return TenureException.lasting(
                         "certificate",
                         port + " refuses the certificate of this client: " + said

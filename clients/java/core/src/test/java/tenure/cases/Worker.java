@@ -141,7 +141,9 @@ public final class Worker {
 
     private static void sleepRudely(long millis) {
         if (millis > 0) {
-            new CompletableFuture<Void>().completeOnTimeout(null, millis, TimeUnit.MILLISECONDS).join();
+            new CompletableFuture<Void>()
+                    .completeOnTimeout(null, millis, TimeUnit.MILLISECONDS)
+                    .join();
         }
     }
 
