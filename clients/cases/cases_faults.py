@@ -104,8 +104,7 @@ def releases_elsewhere(stage: Stage) -> None:
     stage.saw("moved after", time.time() - lost)
     a.says("work", after=time.time() + 1)
     a.never("over", "its lease lasted")
-    a.terminate()
-    a.leaves()
+    nodes[1].operate("transfer", to="b")
     stage.saw("next after", b.says("elected").at - a.says("over").at)
 
 

@@ -11,8 +11,9 @@ from stage import LONG, SHORT, Stage, case
 @case(1, "body returns")
 def body_returns(stage: Stage) -> None:
     node = stage.node()
+    proxy = stage.proxy(node)  # Behind it, the exit of a cannot stand in for its release.
     with node.held():
-        a = node.lists(stage.worker("a", node, "--steps", 3, ttl=LONG))
+        a = node.lists(stage.worker("a", proxy, "--steps", 3, ttl=LONG))
         b = node.lists(stage.worker("b", node, ttl=LONG))
     a.leaves()
     expect(len(a.lines("work")) == 3, "a did not do its three steps exactly once")

@@ -117,8 +117,8 @@ class Port:
         return [candidate["id"] for candidate in self._election().get("waiting") or []]
 
     def serves(self, worker: Worker) -> bool:
-        """Whether the worker leads through this port."""
-        return self.ask("GET", f"/leader?election=cases%2Fe&id={worker.name}")[0] == 200
+        """Whether the worker contends through this port: only that one answers its checks."""
+        return self.ask("POST", f"{PATH}/candidates/{worker.name}/check", {})[0] == 200
 
     def lists(self, worker: Worker) -> Worker:
         """Waits until the worker stands in line."""
