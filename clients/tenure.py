@@ -6,13 +6,16 @@
                 write(token=leadership.token)   # let the resource refuse lower tokens
 
 A body that ends while it leads has done its work: the next one leads at once. After a loss, a hand-over or a
-broken connection it contends again.
+broken connection it contends again. `campaign.close()` makes `check` false; the next one leads when the body
+has ended. A forked child never leads by its parent's campaign.
 """
 
 from __future__ import annotations
 
 import http.client
 import json
+import logging
+import os
 import threading
 import time
 from types import TracebackType
@@ -33,6 +36,8 @@ class Refused(Exception):
         super().__init__(f"{problem['title']}: {problem['detail']}. {problem['next']}")
         self.code: str = problem["code"]
         self.retryable: bool = problem["retryable"]
+        # An id is free again when its former lease is over.
+        self.passes = self.retryable or self.code == "duplicate"
 
 
 def problem(response: http.client.HTTPResponse) -> dict[str, Any]:
@@ -73,10 +78,11 @@ class Leadership:
         self.until = 0.0
         self.is_over = False
         self.asked_to_hand_over = threading.Event()
+        self._pid = os.getpid()
 
     def check(self) -> bool:
         """Whether this process may still act: compares two numbers. What is over stays over."""
-        if clock() >= self.until or self.asked_to_hand_over.is_set():
+        if clock() >= self.until or self.asked_to_hand_over.is_set() or os.getpid() != self._pid:
             self.is_over = True
         return not self.is_over
 
@@ -158,6 +164,10 @@ class Contest:
                 return
             yield present
 
+    def fall_silent(self) -> None:
+        """Checks no more, so that the lease runs out."""
+        self._open = False
+
     def close(self) -> None:
         """Says that the work has stopped, and leaves."""
         with self._changed:
@@ -176,19 +186,44 @@ class Campaign:
     """Contends for as long as it is open."""
 
     def __init__(self, begin: Callable[[], Contest]) -> None:
-        self._begin, self._contest = begin, begin()
+        self._begin, self._pid = begin, os.getpid()
         self._closed = threading.Event()
+        self._contest: Optional[Contest] = None
+        # While the body of the loop runs: its thread, its leadership, and what says that it has ended.
+        self._body: Optional[tuple[int, Leadership, threading.Event]] = None
+        self._in_with = False
+        try:
+            self._contest = begin()
+        except (ConnectionRefusedError, Refused) as error:
+            if isinstance(error, Refused) and not error.passes:
+                raise
+            logging.getLogger("tenure").warning("Tenure does not let it contend yet, trying on: %s", error)
 
     def __iter__(self) -> Iterator[Leadership]:
-        while not self._closed.is_set():
-            for leadership in self._contest:
-                yield leadership
-                if leadership.check():
-                    return  # The work has stopped by itself: `close` says so.
+        while os.getpid() == self._pid and not self._closed.is_set():
+            for leadership in self._contest or ():
+                ended = threading.Event()
+                try:
+                    self._body = (threading.get_ident(), leadership, ended)
+                    if not self._closed.is_set():
+                        yield leadership
+                finally:
+                    self._body = None
+                    if os.getpid() == self._pid:
+                        if self._closed.is_set():
+                            self._leave()
+                        ended.set()
+                if leadership.check() or self._closed.is_set() or os.getpid() != self._pid:
+                    return  # If the work has stopped by itself, `close` says so.
                 if leadership.asked_to_hand_over.is_set():
                     break
-            self._contest.close()
+            self._leave()
             self._begin_again()
+
+    def _leave(self) -> None:
+        contest, self._contest = self._contest, None
+        if contest:
+            contest.close()
 
     def _begin_again(self) -> None:
         while not self._closed.wait(0.5):
@@ -198,21 +233,34 @@ class Campaign:
             except (OSError, http.client.HTTPException):
                 pass
             except Refused as refused:
-                # The id is free again when the former lease is over.
-                if not refused.retryable and refused.code != "duplicate":
+                if not refused.passes:
                     raise
         if self._closed.is_set():
-            self._contest.close()
+            self._leave()
 
     def close(self) -> None:
-        """Says that the work has stopped, and leaves."""
+        """Leaves; if the body runs, tells it to stop and leaves after it. Another thread waits 5 s for that."""
+        if os.getpid() != self._pid:
+            return
         self._closed.set()
-        self._contest.close()
+        body, contest = self._body, self._contest
+        if body is None:
+            return self._leave()
+        thread, leadership, ended = body
+        leadership.asked_to_hand_over.set()
+        if thread != threading.get_ident():
+            ended.wait(5)
+        if contest and not self._in_with:
+            contest.fall_silent()  # Who holds the iterator may never come back to it.
 
     def __enter__(self) -> Campaign:
+        self._in_with = True
         return self
 
     def __exit__(self, kind: Optional[type[BaseException]], error: Optional[BaseException], trace: Optional[TracebackType]) -> None:
+        body, self._in_with = self._body, False
+        if body and body[0] == threading.get_ident():
+            self._body = None  # This thread has left the loop, even if its iterator lives on.
         self.close()
 
 
