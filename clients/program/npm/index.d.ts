@@ -1,0 +1,2 @@
+/** The absolute path of the program `tenure`. */
+export declare const path: string;
