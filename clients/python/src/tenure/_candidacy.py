@@ -227,7 +227,7 @@ async def _abilities(port: Port) -> list[Any]:
     try:
         can = (await port.ask("GET", "/v1")).get("can")
     except Refused as refused:
-        if refused.code != "no_page":
+        if refused.status != 404:
             raise
         return []
     return can if isinstance(can, list) else []

@@ -14,10 +14,13 @@ class Unavailable(Error):
 class Refused(Error):
     """A port said no. `tenure explain CODE` tells more."""
 
-    def __init__(self, message: str, code: str = "other", retryable: bool = False) -> None:
+    def __init__(
+        self, message: str, code: str = "other", retryable: bool = False, status: int = 409
+    ) -> None:
         super().__init__(message)
         self.code = code
         self.retryable = retryable
+        self.status = status
 
 
 def passes(error: Error) -> bool:

@@ -285,11 +285,12 @@ def _refusal(port: HttpPort, status: int, body: bytes) -> Refused:
         code = str(problem["code"])
     except (Unavailable, KeyError):
         words = f"{port} answers {status}, not in Tenure's words; check the URL and any proxy"
-        return Refused(words, "no_page" if status == 404 else "other", passing)
+        return Refused(words, "other", passing, status)
     if status == 401:
         words += " (this package reads the token from the file that TENURE_HTTP_TOKEN_FILE names)"
     # 501 is a store's word that it will never do this.
-    return Refused(words, code, problem.get("retryable") is True or (passing and status != 501))
+    retryable = problem.get("retryable") is True or (passing and status != 501)
+    return Refused(words, code, retryable, status)
 
 
 def _tls_failure(port: HttpPort, error: ssl.SSLError) -> Error:
