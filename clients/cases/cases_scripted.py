@@ -154,7 +154,7 @@ def key_after_delete(stage: Stage) -> None:
 @case(16, "a port of the first release")
 def released(stage: Stage) -> None:
     port, cut = Scripted(stage, LONG), threading.Event()
-    port.on_can = lambda r: r.refuse(404, "no_route")
+    port.on_can = lambda r: r.refuse(404, "no_page")
     port.on_put = in_turn(lambda r: r.elect(ends=cut.is_set), lambda r: r.refuse(409, "duplicate"))
     a = stage.worker("a", port.url, ttl=LONG)
     a.says("work")

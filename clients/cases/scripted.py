@@ -44,7 +44,7 @@ class Request(BaseHTTPRequestHandler):
         if serve := routes.get((self.command, parts.path)):
             serve(self)
         else:
-            self.refuse(400, "no_route", f"{self.command} {self.path} is not in the script")
+            self.refuse(400, "unscripted", f"{self.command} {self.path} is not in the script")
 
     do_GET = do_PUT = do_POST = do_DELETE = route
 
