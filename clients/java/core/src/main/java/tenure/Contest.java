@@ -292,7 +292,9 @@ final class Contest implements Link.Listener {
             conclude(Outcome.STOPPED, why);
         } else if (isAboutId(why) && !why.is(lastRefusal)) {
             lastRefusal = why.code();
-            Loop.log(Level.WARNING, application + " keeps trying: " + why.getMessage(), null);
+            String hint =
+                    why.is("duplicate") ? ". After a lost port or a restart, that ends with the former lease" : "";
+            Loop.log(Level.WARNING, application + " keeps trying: " + why.getMessage() + hint, null);
         }
         search.failed(why);
         decide();

@@ -95,7 +95,11 @@ class NodeTest extends CampaignCases {
             var check = new Application(election, "a", Node.LONG, false, null).check();
             Loop.run(() -> {
                 for (int n = 0; n < 8; n++) {
-                    port.ask(Port.Request.get("elections", "slow"), 100_000, answer -> {}, why -> {});
+                    port.ask(
+                            Port.Request.get("elections", "slow"),
+                            100_000,
+                            answer -> {},
+                            why -> events.add("a question has ended"));
                 }
                 port.ask(check, 50_000, answer -> {}, why -> events.add(why.code()));
             });

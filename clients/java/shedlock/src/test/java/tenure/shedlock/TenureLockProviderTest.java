@@ -34,6 +34,7 @@ import org.springframework.context.annotation.AnnotationConfigApplicationContext
 import org.springframework.context.annotation.Configuration;
 import org.springframework.scheduling.annotation.EnableScheduling;
 import org.springframework.scheduling.annotation.Scheduled;
+import tenure.Client;
 import tenure.MemoryStore;
 import tenure.Options;
 import tenure.stage.Events;
@@ -121,9 +122,9 @@ class TenureLockProviderTest {
     @Test
     void ofTicksAtOnceOneRuns() throws Exception {
         for (int hours = 0; hours < 10; hours++) {
-            Instant at = THREE.plus(HOUR.multipliedBy(hours));
-            var other = Events.aside(() -> ticks(b, at));
-            assertTrue(ticks(a, at) ^ other.get(), "at " + at);
+            ClockProvider.setClock(Clock.offset(Clock.systemUTC(), HOUR.multipliedBy(2L * hours)));
+            var other = Events.aside(() -> runs(b, HOUR, () -> {}));
+            assertTrue(runs(a, HOUR, () -> {}) ^ other.get(), "in round " + hours);
         }
     }
 
@@ -156,6 +157,26 @@ class TenureLockProviderTest {
         mayEnd.complete(null);
         assertFalse(isLeftInterrupted.get());
         assertTrue(runs(b));
+    }
+
+    @Test
+    void aTaskKeepsItsLockWhenItsPortIsLost() throws Exception {
+        try (var relay = new Relay(node)) {
+            var client = Client.builder().urls(relay.url(), node.url()).build();
+            var moving = new TenureLockProvider(client, Options.defaults().ttl(Duration.ofSeconds(20)));
+            var lock = moving.lock(new LockConfiguration(Instant.now(), name, HOUR, Duration.ZERO))
+                    .orElseThrow();
+            var leadership = moving.leadership(name);
+            relay.cut();
+            Instant longest = Instant.now().plusSeconds(20);
+            Events.until(
+                    "another port has given time",
+                    () -> Instant.now().plus(leadership.remaining()).isAfter(longest));
+            assertTrue(leadership.check());
+            assertFalse(runs(b));
+            lock.unlock();
+            assertTrue(runs(b));
+        }
     }
 
     @Test
