@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import queue
+import threading
 import time
 from datetime import datetime, timedelta, timezone
 from signal import SIGCONT, SIGSTOP, SIGTERM
@@ -139,3 +141,19 @@ def test_one_worker_of_a_preloading_gunicorn_leads(stage: Stage) -> None:
     master = tenure.leader(f"{stage.election}-master", at=stage.url)
     assert master and master.id.endswith(f"-{server.popen.pid}")
     assert_no_stale_work(server)
+
+
+def test_a_job_that_shuts_its_scheduler_down_does_not_wait_for_itself() -> None:
+    ended = threading.Event()
+
+    def job() -> None:
+        with contextlib.suppress(RuntimeError):  # APScheduler's own word on that.
+            scheduler.shutdown()
+        ended.set()
+
+    with tenure.testing.Store():
+        scheduler = tenure.apscheduler.BackgroundScheduler(tenure.campaign("jobs"))
+        scheduler.add_job(job, "interval", seconds=0.2)
+        scheduler.start()
+        assert ended.wait(PATIENCE)
+        until("the release", lambda: tenure.leader("jobs") is None)

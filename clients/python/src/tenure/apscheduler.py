@@ -122,7 +122,7 @@ class _Scheduler(base.BaseScheduler):  # type: ignore[misc]
 
     def shutdown(self, wait: bool = True) -> None:
         """Leadership is released when the running jobs have ended."""
-        self._campaign.close(wait)
+        self._campaign.close(wait and _current.get(None) is None)  # A job cannot wait for itself.
         super().shutdown(wait)
 
     def _lead(self, leadership: Leadership) -> Any:
