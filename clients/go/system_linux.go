@@ -42,7 +42,7 @@ type killTimer struct{ id int32 }
 
 func newKillTimer() (*killTimer, error) {
 	if os.Getpid() == 1 {
-		return nil, fmt.Errorf("tenure: WithKill is %w: the kernel shields process 1 from its own timers; start the container with an init, such as `docker run --init`", errors.ErrUnsupported)
+		return nil, fmt.Errorf("tenure: %w: WithKill cannot work, because the kernel shields process 1 from its own timers; start the container with an init, such as `docker run --init`", errors.ErrUnsupported)
 	}
 	event := struct { // struct sigevent, with SIGEV_SIGNAL, which is 0
 		_      uintptr

@@ -34,7 +34,7 @@ func thisProcess() (pid, started string, ok bool) { return "", "", false }
 type killTimer struct{}
 
 func newKillTimer() (*killTimer, error) {
-	return nil, fmt.Errorf("tenure: WithKill is %w: it needs a timer of Linux; leave it out on this system", errors.ErrUnsupported)
+	return nil, fmt.Errorf("tenure: %w: WithKill needs a timer of Linux; leave it out on this system", errors.ErrUnsupported)
 }
 
 func (*killTimer) set(time.Duration) {}

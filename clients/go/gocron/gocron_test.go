@@ -234,3 +234,17 @@ func TestASlotTakesEarlyAndLateTimers(t *testing.T) {
 		}
 	}
 }
+
+// After a real thaw the cancellation mostly wins the race, so this state is made by hand.
+func TestAnElectorDoesNotWaitForTheCancellation(t *testing.T) {
+	port, ctx := tenuretest.NewPort(), context.Background()
+	defer port.Close()
+	var elector Elector
+	err := tenure.Try(ctx, "e", func(_ context.Context, l *tenure.Leadership) error {
+		elector.set(&term{ctx, l})
+		return elector.IsLeader(ctx)
+	}, port.Options()...)
+	if after := elector.IsLeader(ctx); err != nil || after != ErrNotLeader {
+		t.Error(err, after)
+	}
+}
