@@ -4,11 +4,13 @@ use std::{io::ErrorKind, path::PathBuf};
 
 use clap::Args;
 pub use tenure_serve::http::Setup;
-use tenure_serve::http::{BindError, Bound, Places};
+use tenure_serve::http::{BindError, Bound, Places, Reach};
 
 use crate::{
     args,
+    cluster::Cluster,
     error::{Exit, Failure, Outcome},
+    place::Place,
 };
 
 /// Where it is.
@@ -81,6 +83,16 @@ fn cannot_bind(error: &BindError) -> Failure {
                 _ => (Exit::Tool, "give an address of this machine with --http"),
             };
             Failure::new(exit, what, error, next)
+        }
+    }
+}
+
+/// How a port without a node of its own reaches the elections of a place.
+pub fn reach(place: Place) -> Reach {
+    match place {
+        Place::Store(url) => Reach::Leases(url),
+        Place::Cluster(Cluster { endpoints, certificates, id, .. }) => {
+            Reach::Nodes { endpoints, certificates, cluster: id, for_all: false }
         }
     }
 }

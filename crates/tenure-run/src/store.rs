@@ -5,13 +5,14 @@ use std::path::PathBuf;
 
 use tenure::{Elector, ElectorBuilder, Error};
 use tenure_command::{
+    cluster::Cluster,
     dirs,
     error::{Exit, Failure, Outcome},
     global::Global,
     node::{EtcdArgs, Timing, peer_here, refuse_open},
     place::{self, Place},
     realtime::ThreadHook,
-    store,
+    store, web,
 };
 use tenure_core::{
     NodeName, Zone,
@@ -19,7 +20,7 @@ use tenure_core::{
     timing::{Drift, Ttl},
 };
 use tenure_quorum::{
-    client::{Address, Endpoint},
+    client::Endpoint,
     node::{Node, NodeConfig, NodeError, Start},
     tls::Files,
 };
@@ -185,12 +186,6 @@ impl Store {
     /// How others are shown what is kept there; none while the node is missing that this process is
     /// to run.
     pub(crate) fn reach(&self, node: Option<&Node>) -> Option<Reach> {
-        let nodes = |endpoints, certificates, cluster| Reach::Nodes {
-            endpoints,
-            certificates,
-            cluster,
-            for_all: false,
-        };
         Some(match self {
             Self::Quorum(member) => {
                 let node = node?;
@@ -200,13 +195,13 @@ impl Store {
                 let end = node.local_end();
                 Reach::Node { end, endpoint, certificates, cluster, is_kept: true }
             }
-            Self::Local(endpoints) => nodes(endpoints.clone(), None, None),
-            Self::Url(url, usual) if url.expose().starts_with("tenure") => {
-                let Address { endpoints, certificates, cluster } =
-                    Address::parse(url.expose()).ok()?;
-                nodes(endpoints, certificates.or_else(|| usual.clone()), cluster)
+            Self::Local(endpoints) => {
+                web::reach(Place::Cluster(Cluster::at(endpoints.clone(), None)))
             }
-            Self::Url(url, _) | Self::Files(url) => Reach::Leases(url.clone()),
+            Self::Url(url, usual) if url.expose().starts_with("tenure") => {
+                web::reach(Place::Cluster(Cluster::parse(url, usual.clone()).ok()?))
+            }
+            Self::Url(url, _) | Self::Files(url) => web::reach(Place::Store(url.clone())),
         })
     }
 

@@ -123,6 +123,8 @@ pub(crate) enum Event {
     Trouble,
     /// A candidate wants a lease of another length.
     Retime,
+    /// A tenure goes on in another contender.
+    Move,
     /// Clients of records do something.
     Records,
     /// A node is killed and starts again at once.

@@ -147,6 +147,8 @@ kinds! {
     QuorumMoved = "quorum leader replaced by an operator",
     /// A candidate's lease was to have another length.
     Retimed = "lease to be changed",
+    /// A leader took its tenure to another contender.
+    Moved = "tenure moved to another port",
     /// A client of records asked for something.
     RecordsAsked = "records asked for",
     /// A node was killed and started again at once, while links were slow.

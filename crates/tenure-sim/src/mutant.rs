@@ -140,6 +140,10 @@ mutants! {
     ShortenedAtQuorumFirst = "shortened-at-quorum-first" by "lease_respected" | "one_holder",
     /// A longer lease is counted with before the quorum has granted it.
     LengthenedAtHolderFirst = "lengthened-at-holder-first" by "lease_respected" | "one_holder",
+    /// A port that goes on with a tenure promises a whole lease before it has renewed it.
+    ResumesWithoutRenewal = "resumes-without-renewal" by "lease_respected" | "one_holder",
+    /// A port gives a tenure up when its own promise has passed, though its client has a ticket.
+    FormerPortResigns = "former-port-resigns" by "lease_respected" | "one_holder" | "work_stopped",
     /// A voter that starts again says that it has heard no quorum leader for longer than any lease.
     ForgetsWhomItHeard = "forgets-whom-it-heard" by "lease_respected" | "one_holder",
     /// A request whose answer was lost is not sent again.

@@ -7,7 +7,7 @@ use tenure_core::{ElectionName, candidate::Notice};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::{
-    Elector, Error, Leadership,
+    Elector, Error, Leadership, Lost,
     keeper::{CampaignNews, Order},
     shared::ElectorState,
     testing,
@@ -83,6 +83,11 @@ impl Campaign {
                     return Err(Error::Refused(refusal));
                 }
                 CampaignNews::Notice(Notice::Left { .. }) => return Err(Error::Left),
+                CampaignNews::Notice(Notice::Lost { election, token, loss })
+                    if self.elector.shared().has_ticket_out() =>
+                {
+                    return Err(Lost { election, token, loss }.into());
+                }
                 CampaignNews::Notice(_) => {}
             }
         }

@@ -19,9 +19,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use core::time::Duration;
 use tenure_core::{
-    CandidateId, ElectionName, Moment, Token,
+    CandidateId, ElectionName, Moment, SessionId, Token,
     backend::{Backend, Capabilities, News, Word},
-    candidate::{Action, Contender, Notice, Phase},
+    candidate::{Action, Contender, Notice, Phase, Ticket},
 };
 #[cfg(has = "client")]
 use tenure_quorum::client::Client;
@@ -73,6 +73,8 @@ struct Keeper {
     postponed: BTreeMap<ElectionName, Entrant>,
     observers: Observers,
     silence: Silence,
+    /// The first campaign goes on with this tenure, and numbers its requests by this chance.
+    resumes: Option<(Ticket, u64)>,
     /// Those that wait until there is nothing left to do.
     settling: Vec<oneshot::Sender<()>>,
     closed: bool,
@@ -190,6 +192,13 @@ impl Keeper {
     fn on_order(&mut self, order: Order) {
         let now = system::moment();
         match order {
+            // Another elector may have promised more than this one knows: the store hears nothing.
+            Order::Stopped { .. } | Order::Withdraw { .. } | Order::Close
+                if self.shared.has_ticket_out() =>
+            {
+                self.contests.close();
+                self.closed = true;
+            }
             Order::Campaign(entrant) => self.campaign(entrant),
             Order::Stopped { election, token, to } => {
                 // The work may see by its own clock that the lease is over before this thread has
@@ -254,7 +263,11 @@ impl Keeper {
         let (value, standing, now) = (entrant.value.clone(), entrant.standing, system::moment());
         self.line.follow(&election, false, now);
         self.contests.add(entrant);
-        self.contender.campaign(election, candidate, value, standing, now);
+        let Some((ticket, random)) = self.resumes.take() else {
+            return self.contender.campaign(election, candidate, value, standing, now);
+        };
+        self.line.begin_again();
+        self.contender.resume(ticket, (election, candidate), (value, standing), random, now);
     }
 
     /// Nobody wants the present campaign for an election any more. A leader's `Leadership` must be
@@ -339,12 +352,17 @@ impl Keeper {
         }
     }
 
+    fn grant(&mut self, election: &ElectionName, token: Token) {
+        // Published before the leadership exists, so that its first check succeeds.
+        self.publish_validity();
+        // A session that is gone already leaves a tenure that is lost with the next notice.
+        let session = self.contender.validity().map_or(SessionId::lease(0), |(session, _)| session);
+        self.contests.grant(election, (session, token));
+    }
+
     fn tell(&mut self, notice: Notice) {
-        if let Notice::Elected { .. } = notice {
-            // Published before the leadership exists, so that its first check succeeds.
-            self.publish_validity();
-        }
         let (election, over) = match &notice {
+            Notice::Elected { election, token } => return self.grant(election, *token),
             Notice::Left { election } | Notice::Refused { election, .. } => {
                 (election.clone(), true)
             }

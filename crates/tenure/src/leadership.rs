@@ -10,8 +10,11 @@ use core::{
     time::Duration,
 };
 use tenure_core::{
-    CandidateId, ElectionName, Revision, Token, Value, backend::Slot, candidate::Loss,
+    CandidateId, ElectionName, Revision, Token, Value,
+    backend::Slot,
+    candidate::{Loss, Ticket},
     ledger::records::Blob,
+    timing::Ttl,
 };
 use tokio::sync::{mpsc::UnboundedSender, oneshot};
 
@@ -266,6 +269,17 @@ impl Lead {
         published.await.map_err(|_| Error::Closed)?.map_err(Error::Published)
     }
 
+    /// For Tenure's HTTP port, whose electors have one campaign at a quorum and a fixed lease: what
+    /// another elector needs to go on with this tenure. From now on only [`Leadership::resign`] gives
+    /// it up. Whatever else would end it stops this elector, and the store hears nothing.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn ticket(&self) -> Option<Ticket> {
+        let (token, ttl) = (self.holds().ok()?, Ttl::new(self.ttl()).ok()?);
+        self.shared.set_ticket_out(true);
+        Some(Ticket { session: self.tenure.session, token, ttl })
+    }
+
     /// Gives an order in the name of this tenure.
     fn order(&self, order: Order) -> Result<(), Error> {
         if self.tenure.state().is_given_up {
@@ -330,7 +344,9 @@ impl Leadership {
     }
 
     /// Gives up: the work has stopped. Same as dropping the value.
-    pub fn resign(self) {}
+    pub fn resign(self) {
+        self.shared.set_ticket_out(false);
+    }
 
     /// Gives up in favour of a candidate; this process stays in the queue. The work has
     /// stopped. When that candidate is gone, the first in the order of succession is next. After

@@ -153,6 +153,8 @@ pub use partitions::{Family, Participant, ShareAction, Shares};
 pub use settings::{Setting, SettingObserver};
 pub use system::shutdown_signal;
 
+#[doc(hidden)]
+pub use tenure_core::candidate::Ticket;
 pub use tenure_core::{
     CandidateId, ClusterId, ElectionName, Leader, NameError, Revision, SessionId, Sighting, Token,
     Value, View, WallTime,

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Mutex, OnceLock,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
@@ -32,6 +32,8 @@ pub(crate) struct ElectorState {
     pub(crate) journal: Journal,
     /// The store, when it is `mem://`.
     pub(crate) memory: OnceLock<Memory>,
+    /// Another elector may go on with this one's tenure: see [`Lead::ticket`].
+    has_ticket_out: AtomicBool,
     orders: WeakUnboundedSender<Order>,
     /// The tenures that the application has taken and not given up.
     leads: Mutex<BTreeMap<ElectionName, Lead>>,
@@ -40,7 +42,16 @@ pub(crate) struct ElectorState {
 impl ElectorState {
     pub(crate) fn new(validity: Validity, orders: WeakUnboundedSender<Order>) -> Self {
         let (timers, journal) = (Timers::default(), Journal::default());
-        Self { validity, timers, journal, memory: OnceLock::new(), orders, leads: Mutex::default() }
+        let (memory, has_ticket_out, leads) = Default::default();
+        Self { validity, timers, journal, memory, has_ticket_out, orders, leads }
+    }
+
+    pub(crate) fn has_ticket_out(&self) -> bool {
+        self.has_ticket_out.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn set_ticket_out(&self, is_out: bool) {
+        self.has_ticket_out.store(is_out, Ordering::SeqCst);
     }
 
     /// Keeps the keeper alive; none when the application has let go of everything.

@@ -5,7 +5,7 @@ use core::{
     time::Duration,
 };
 
-use tenure_core::{CandidateId, ElectionName, Moment, Token, candidate::Loss};
+use tenure_core::{CandidateId, ElectionName, Moment, SessionId, Token, candidate::Loss};
 use tokio::sync::watch;
 
 use crate::system;
@@ -44,6 +44,7 @@ pub(crate) struct Tenure {
     pub(crate) election: ElectionName,
     pub(crate) candidate: CandidateId,
     pub(crate) token: Token,
+    pub(crate) session: SessionId,
     state: watch::Sender<State>,
     /// How long the work may go without a check, and when it checked last.
     stall: Option<(Duration, AtomicU64)>,
@@ -55,7 +56,7 @@ impl Tenure {
     pub(crate) fn new(
         election: ElectionName,
         candidate: CandidateId,
-        token: Token,
+        (session, token): (SessionId, Token),
         stall_after: Option<Duration>,
     ) -> Self {
         let state = watch::Sender::new(State {
@@ -65,7 +66,8 @@ impl Tenure {
             is_stalled: false,
         });
         let stall = stall_after.map(|after| (after, AtomicU64::new(system::moment().as_nanos())));
-        Self { election, candidate, token, state, stall, is_heeded: AtomicBool::new(false) }
+        let is_heeded = AtomicBool::new(false);
+        Self { election, candidate, token, session, state, stall, is_heeded }
     }
 
     pub(crate) fn state(&self) -> State {

@@ -1,5 +1,6 @@
 //! The commands, one file each.
 
+pub(crate) mod agent;
 pub(crate) mod campaign;
 pub(crate) mod certs;
 pub(crate) mod check;
@@ -62,6 +63,7 @@ pub(crate) enum Command {
     Forget(forget::ForgetArgs),
     Config(config::ConfigArgs),
     Node(Box<node::NodeArgs>),
+    Agent(agent::AgentArgs),
     Cluster(cluster::ClusterArgs),
     Certs(certs::CertsArgs),
     Fence(fence::FenceArgs),
@@ -98,6 +100,7 @@ pub(crate) fn run(command: Command, global: &Global, tree: fn() -> clap::Command
         Command::Job(job) => return tenure_run::run(job, global),
         Command::Check(args) => return block_on(check::run(args, global)),
         Command::Node(args) => node::run(*args, global, output),
+        Command::Agent(args) => block_on(agent::run(args, global, output)),
         Command::Dev(args) => dev::run(args, global, output),
         Command::Campaign(args) => block_on(campaign::run(args, global, output)),
         Command::Leader(args) => client(leader::run(&args, global, output)),

@@ -70,6 +70,7 @@ mod web_crowd;
 mod web_dashboard;
 mod web_described;
 mod web_monitored;
+mod web_protocol;
 mod web_runs;
 mod year;
 mod zones;

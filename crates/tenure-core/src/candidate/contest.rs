@@ -82,6 +82,10 @@ enum State {
         leaving: bool,
     },
     Waiting,
+    /// Another contender was granted this tenure, and its work may run.
+    Resuming {
+        token: Token,
+    },
     Leading {
         token: Token,
         asked: bool,
@@ -151,13 +155,18 @@ impl Contest {
         }
     }
 
+    /// Goes on with the last tenure that it knows of.
+    pub(super) fn resuming(self) -> Self {
+        Self { state: State::Resuming { token: self.burnt }, ..self }
+    }
+
     pub(super) fn phase(&self) -> Phase {
         match self.state {
             State::Idle => Phase::Observing,
             State::Joining { leaving: false } | State::Waiting => Phase::Waiting,
             State::Leading { .. } => Phase::Leading,
             State::Joining { leaving: true } | State::Stopping { .. } => Phase::Stopping,
-            State::Revoked { .. } | State::Lost => Phase::Lost,
+            State::Resuming { .. } | State::Revoked { .. } | State::Lost => Phase::Lost,
         }
     }
 
@@ -167,7 +176,7 @@ impl Contest {
 
     /// Whether nothing of the application runs under a tenure of this contest.
     pub(super) fn is_stopped(&self) -> bool {
-        !matches!(self.state, State::Leading { .. } | State::Revoked { .. } | State::Lost)
+        !matches!(self.phase(), Phase::Leading | Phase::Lost)
     }
 
     /// Whether the application wants to be out of it for good.
@@ -201,7 +210,9 @@ impl Contest {
     pub(super) fn end(&mut self, session: SessionId, ending: Ending) -> Command {
         let election = self.election.clone();
         let token = match self.state {
-            State::Leading { token, .. } | State::Revoked { token } => Some(token),
+            State::Resuming { token } | State::Leading { token, .. } | State::Revoked { token } => {
+                Some(token)
+            }
             State::Stopping { token, .. } => token,
             State::Idle | State::Joining { .. } | State::Waiting | State::Lost => None,
         };
@@ -226,6 +237,7 @@ impl Contest {
             }
             State::Stopping { ending: Ending::Resign, .. } => Move::Wait,
             State::Waiting
+            | State::Resuming { .. }
             | State::Leading { .. }
             | State::Stopping { .. }
             | State::Revoked { .. }
@@ -236,7 +248,7 @@ impl Contest {
     /// The application wants to hand over, and its work has stopped.
     pub(super) fn transfer(&mut self, to: CandidateId) -> Move {
         match self.state {
-            State::Leading { .. } => Move::End(Ending::Transfer(to)),
+            State::Resuming { .. } | State::Leading { .. } => Move::End(Ending::Transfer(to)),
             // Too late to hand anything over; what holds is that the work has stopped.
             _ => self.work_stopped(),
         }
@@ -369,8 +381,9 @@ impl Contest {
     /// The lease had run out, and is good again. Nothing ran under it, but the store may have elected this
     /// process meanwhile, and struck it from the queue: it contends once more, which changes nothing if it
     /// still stands there.
-    pub(super) fn sure_again(&mut self) -> Move {
+    pub(super) fn sure_again(&mut self, session: SessionId, told: &mut VecDeque<Action>) -> Move {
         match self.state {
+            State::Resuming { .. } => self.review(session, true, told),
             State::Waiting => self.rejoin(),
             State::Joining { .. } => {
                 self.unsure = true;
@@ -405,6 +418,15 @@ impl Contest {
             // it, and nobody else is elected while its lease is renewed.
             self.state = State::Stopping { token: Some(token), ending: Ending::Requeue };
             return Move::End(Ending::Requeue);
+        }
+        if let State::Resuming { token } = self.state
+            && seen.revision.get() >= token.get()
+        {
+            if mine != Some(token) || seen.revoked {
+                self.review_tenure(token, false, mine, &seen, told);
+            } else if valid {
+                self.granted(token, valid, told);
+            }
         }
         if let State::Leading { token, asked } = self.state
             // What is older than the grant says nothing about it.
@@ -480,7 +502,7 @@ impl Contest {
         self.latest = None;
         self.unsure = false;
         match core::mem::replace(&mut self.state, State::Idle) {
-            State::Leading { token, .. } => {
+            State::Resuming { token } | State::Leading { token, .. } => {
                 self.state = State::Lost;
                 Some(Notice::Lost { election: self.election.clone(), token, loss })
             }

@@ -16,6 +16,7 @@
 mod contest;
 mod length;
 mod session;
+mod ticket;
 
 use alloc::{collections::BTreeMap, collections::VecDeque, vec::Vec};
 use core::time::Duration;
@@ -25,6 +26,7 @@ pub use contest::{Loss, Phase};
 use length::Retiming;
 use serde::{Deserialize, Serialize};
 use session::{Lifeline, Patience, Renewal};
+pub use ticket::Ticket;
 
 use crate::{
     CandidateId, ElectionName, Incarnation, Moment, RequestId, Revision, SessionId, Token, Value,
@@ -316,7 +318,7 @@ impl Contender {
     /// eviction would let this process believe for longer than the eviction waits.
     pub fn renewed(&mut self, session: SessionId, renewal: u64, now: Moment) {
         if self.lifeline.is_current(session) && self.lifeline.acknowledged(Renewal(renewal), now) {
-            self.sure_again();
+            self.sure_again(session);
         }
     }
 
@@ -374,11 +376,11 @@ impl Contender {
     }
 
     /// The store has counted with the session all the time.
-    fn sure_again(&mut self) {
+    fn sure_again(&mut self, session: SessionId) {
         let elections: Vec<_> = self.contests.keys().cloned().collect();
         for election in elections {
             let Some(contest) = self.contests.get_mut(&election) else { continue };
-            let next = contest.sure_again();
+            let next = contest.sure_again(session, &mut self.actions);
             self.go_on(&election, next);
         }
     }
@@ -492,7 +494,8 @@ impl Contender {
     }
 
     fn lose_session(&mut self, loss: Loss, now: Moment) {
-        let nothing_ran = self.lifeline.is_in_doubt();
+        let nothing_ran =
+            self.lifeline.is_in_doubt() && self.contests.values().all(Contest::is_stopped);
         let lost = self.lifeline.forget();
         let leaving = self.contests.iter().filter(|(_, contest)| contest.is_leaving());
         let leaving: Vec<_> = leaving.map(|(election, _)| election.clone()).collect();

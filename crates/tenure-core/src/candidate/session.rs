@@ -159,6 +159,22 @@ impl Lifeline {
         in_time
     }
 
+    /// Takes over a session that another contender has opened. Nothing is believed until a renewal is
+    /// acknowledged, for which it waits a lease.
+    pub(super) fn resume(&mut self, session: SessionId, now: Moment) {
+        (self.sessions, self.last) = (session.number, Some(session));
+        self.state = State::Open(OpenSession {
+            session,
+            deadline: now,
+            next_renewal: now,
+            confirmed: now,
+            planned: now,
+            doubt: Some(Doubt { until: None }),
+            hurries: false,
+            patience: Patience::Lease,
+        });
+    }
+
     /// The store refused to open it, so the one before it is still the last that was open.
     pub(super) fn retry_later(&mut self, now: Moment) {
         if let State::Opening { follows, .. } = self.state {

@@ -5,13 +5,13 @@
 //! adapts; what is in force is shown when it is not 1 s. `answer #2 leading 7` answers a request,
 //! `renewed 1` acknowledges a renewal, `seen demo rev=9 holder=s1:7 revoked` is the store's word,
 //! with `s1` for this process's first session and `other` for somebody else. `ask-on` comes first, for
-//! one that asks on when its lease has run out.
+//! one that asks on when its lease has run out. `resume demo s1:7` begins a new contender with a ticket.
 
 use std::fmt::Write;
 
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, Moment, RequestId, Revision, SessionId, Token, Value,
-    candidate::{Action, Contender, Notice, Phase, Seen},
+    candidate::{Action, Contender, Notice, Phase, Seen, Ticket},
     ledger::{Outcome, Refusal, Standing},
     timing::{Drift, Ttl, adaptive::TtlRange},
 };
@@ -92,6 +92,14 @@ impl Runner {
                 let (value, standing) = (Value::default(), Standing::default());
                 self.contests.push(election.clone());
                 self.contender.campaign(election, id, value, standing, self.now);
+            }
+            "resume" => {
+                let (session, token) = holder(line.word(2));
+                self.contender = contender().asking_on();
+                let ticket = Ticket { session, token, ttl: self.contender.ttl() };
+                self.contests.push(election.clone());
+                let how = (Value::default(), Standing::default());
+                self.contender.resume(ticket, (election, candidate("a")), how, 0, self.now);
             }
             "resign" => self.contender.resign(&election, line.option("to").map(candidate)),
             "stopped" => self.contender.stopped(&election, self.now),

@@ -8,6 +8,9 @@
 //! sessions are not those of this process (`local_proof(false)`), and run out by the quorum's
 //! clock.
 //!
+//! A client with a ticket may have heard a later moment from another port. Its tenure is therefore
+//! given up by its word or its death alone; when it is gone, this process only stops renewing.
+//!
 //! The client can count with its own clock, because it counts from its *sending*: a question
 //! `check` that it sent at `t` and that is answered with `valid_ms` makes it believe until `t +
 //! valid_ms`, however long either way took. On this machine both have the same clock, that of
@@ -15,45 +18,28 @@
 
 use std::{sync::Arc, time::Duration};
 
-use hyper::{Response, body::Bytes};
-use serde_json::{Value, json};
+use hyper::Response;
+use serde_json::json;
 use tenure::{Campaign, Elector, Error, Leadership};
-use tenure_core::{CandidateId, ElectionName, Moment, Token, timing::Ttl};
+use tenure_core::{CandidateId, ElectionName, Moment, Token};
 use tenure_quorum::{clock, transport::this_host};
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
-    body::{Body, streamed},
+    application::Application,
+    beginning::{begin, failed, not_elected},
+    body::Body,
     candidates::{FAREWELL, LOOK, Registration},
+    lines::Lines,
     problem::Problem,
-    process::Process,
     state::State,
 };
 use crate::json::millis;
 
-/// Type of an answer that is one JSON object a line.
-const LINES: &str = "application/x-ndjson";
-/// Longest wait for the first word of the quorum.
-const FIRST_WORD: Duration = Duration::from_secs(5);
-/// Lines that wait for a reader who does not read; with more it counts as gone.
-const UNREAD: usize = 64;
 /// A client that waits is told so this often: programs and proxies give silent connections up.
 const SIGN: Duration = Duration::from_secs(15);
-
-/// What a client asks for.
-#[derive(Debug)]
-pub(super) struct Application {
-    pub(super) election: ElectionName,
-    pub(super) id: CandidateId,
-    pub(super) value: String,
-    pub(super) ttl: Ttl,
-    pub(super) priority: i32,
-    pub(super) rank: u64,
-    /// The client's work ends with this process.
-    pub(super) process: Option<Process>,
-    /// The client checks its lease: when it falls silent for a ttl, it counts as gone.
-    pub(super) checks: bool,
-}
+/// After the connection of a client with a ticket, its word that the work has stopped may still come.
+const LAST_WORD: Duration = Duration::from_millis(500);
 
 /// Seconds of `/proc/uptime`. What is read there is cut after two places, so this is, too: less is
 /// early.
@@ -69,50 +55,37 @@ pub(super) async fn contend(
     wanted: Application,
     place: OwnedSemaphorePermit,
 ) -> Result<Response<Body>, Problem> {
+    // Who tries once under the id of the holder, as a second thread may, is not elected.
+    let refused = |problem: Problem| match problem.code {
+        "duplicate" if wanted.wait.is_some_and(|wait| wait.is_zero()) => not_elected(&wanted),
+        _ => problem,
+    };
     let key = (wanted.election.clone(), wanted.id.clone());
-    let shared = state.candidates.enter(&key).await?;
+    let shared = state.candidates.enter(&key, wanted.ticket).await.map_err(refused)?;
     // Whatever happens from here on, the id is free again at the end.
     let entry = Entry { state, key };
-    let elector = entry.state.elector(wanted.ttl).await.map_err(|error| failed(&error))?;
+    let elector = entry.state.elector(wanted.ttl, wanted.ticket).await;
+    let elector = elector.map_err(|error| failed(&error))?;
     entry.state.leads.count_renewals(&elector);
-    let mut campaign = elector
+    let campaign = elector
         .campaign(wanted.election.as_str(), wanted.id.as_str())
         .value(wanted.value.as_str())
         .priority(wanted.priority)
         .rank(wanted.rank)
         .start()
         .map_err(|error| failed(&error))?;
-    let first = first_word(&mut campaign).await?;
-    // Before the answer begins, the client has nothing to check.
-    shared.lock().checked = clock::moment();
-    let (sender, response) = streamed(LINES);
-    let lines = Lines { sender, waiting: Vec::new(), overrun: false };
-    let contest = Contest { wanted, shared, lines, _entry: entry, _place: place };
+    let (campaign, first) = begin(campaign, &wanted).await.map_err(refused)?;
+    {
+        let mut known = shared.lock();
+        // Before the answer begins, the client has nothing to check.
+        known.checked = clock::moment();
+        known.wants_ticket = wanted.wants_ticket;
+        known.lead = first.as_ref().map(Leadership::lead);
+    }
+    let (lines, response) = Lines::begin();
+    let contest = Contest { wanted, shared, lines, entry, _place: place };
     tokio::spawn(contest.run(elector, campaign, first));
     Ok(response)
-}
-
-/// Waits until the quorum lets it wait, elects it, or refuses it: that is an answer with a status
-/// of its own.
-async fn first_word(campaign: &mut Campaign) -> Result<Option<Leadership>, Problem> {
-    let deadline = tokio::time::Instant::now() + FIRST_WORD;
-    while campaign.position().is_none() && tokio::time::Instant::now() < deadline {
-        if let Ok(elected) = tokio::time::timeout(LOOK, campaign.elected()).await {
-            return elected.map(Some).map_err(|error| failed(&error));
-        }
-    }
-    if campaign.position().is_some() {
-        return Ok(None);
-    }
-    Err(Problem::no_quorum(format!("no answer to the campaign within {FIRST_WORD:?}")))
-}
-
-fn failed(error: &Error) -> Problem {
-    match error {
-        Error::Refused(refusal) => Problem::refused(refusal),
-        Error::Client(error) => error.clone().into(),
-        _ => Problem::bad("it cannot contend", error, "look at the parameters of the request"),
-    }
 }
 
 /// Frees the id of a candidate.
@@ -127,46 +100,12 @@ impl Drop for Entry {
     }
 }
 
-/// Lines to a reader who may be slow, or gone.
-struct Lines {
-    sender: mpsc::Sender<Bytes>,
-    waiting: Vec<u8>,
-    overrun: bool,
-}
-
-impl Lines {
-    fn say(&mut self, line: &Value) {
-        self.waiting.extend_from_slice(format!("{line}\n").as_bytes());
-        self.overrun |= self.waiting.len() > UNREAD * 256;
-        self.flush();
-    }
-
-    fn flush(&mut self) {
-        if let Ok(place) = self.sender.try_reserve() {
-            place.send(std::mem::take(&mut self.waiting).into());
-        }
-    }
-
-    /// Sends what waits. Ends when nobody reads any more. Cancel safe.
-    async fn gone(&mut self) {
-        while !self.overrun {
-            if self.waiting.is_empty() {
-                return self.sender.closed().await;
-            }
-            match self.sender.reserve().await {
-                Ok(place) => place.send(std::mem::take(&mut self.waiting).into()),
-                Err(_) => return,
-            }
-        }
-    }
-}
-
 /// One candidate, from its first line to its last.
 struct Contest {
     wanted: Application,
     shared: Arc<Registration>,
     lines: Lines,
-    _entry: Entry,
+    entry: Entry,
     _place: OwnedSemaphorePermit,
 }
 
@@ -176,52 +115,58 @@ enum Wakeup {
     Lost(&'static str),
     HandOverAsked,
     Renewal,
-    /// The client said that its work has stopped.
+    /// The client said that its work has stopped, or is dead and had said that this is enough.
     Stopped,
-    /// The connection is gone, or the client is silent.
+    /// The connection is gone.
     Gone,
+    /// The client does not check any more.
+    Silent,
+    /// The client has come again with its ticket.
+    Replaced,
+}
+
+/// What follows a tenure.
+enum Sequel {
+    Contend,
+    Leave,
+    /// The tenure is left to another port, or to the end of its lease.
+    Abandon,
 }
 
 impl Contest {
     async fn run(mut self, elector: Elector, mut campaign: Campaign, first: Option<Leadership>) {
-        let Application { election, id, ttl, .. } = &self.wanted;
-        let (ttl, boot) = (millis(ttl.get()), this_host().boot);
-        let begun = json!({ "event": "contends", "election": election, "id": id, "ttl_ms": ttl,
-            "position": campaign.position(), "boot": boot });
+        let Application { election, id, ttl, hang, process, .. } = &self.wanted;
+        let ends = if process.is_some() { "process" } else { "lease" };
+        let begun = json!({ "event": "contends", "election": election, "id": id,
+            "ttl_ms": millis(ttl.get()), "hang_ms": hang.map(millis), "ends": ends,
+            "position": campaign.position(), "boot": this_host().boot });
         self.lines.say(&begun);
         let mut next = first;
-        loop {
+        let sequel = loop {
             let leadership = match next.take() {
                 Some(leadership) => leadership,
                 None => match self.wait(&mut campaign).await {
                     Wakeup::Elected(Ok(leadership)) => leadership,
                     Wakeup::Elected(Err(error)) => {
                         self.lines.say(&json!({ "event": "refused", "why": error.to_string() }));
-                        break;
+                        break Sequel::Leave;
                     }
-                    _ => break,
+                    _ => break Sequel::Leave,
                 },
             };
-            if !self.lead(leadership).await {
-                break;
+            match self.lead(leadership).await {
+                Sequel::Contend if self.wanted.wait.is_none() => {}
+                sequel => break sequel,
             }
-        }
-        // No work is left that could believe in anything. So a client that was cut off and comes back
-        // is let in, as soon as the quorum knows of this.
+        };
+        // A client that was cut off and comes back is let in, as soon as the quorum knows of this.
         self.shared.lock().stopped = true;
-        campaign.withdraw(FAREWELL).await;
-        self.lines.say(&json!({ "event": "left" }));
-        // A reader who is there gets the last word.
-        let _ = tokio::time::timeout(FAREWELL, async {
-            while !self.lines.waiting.is_empty() && !self.lines.sender.is_closed() {
-                match self.lines.sender.reserve().await {
-                    Ok(place) => place.send(std::mem::take(&mut self.lines.waiting).into()),
-                    Err(_) => break,
-                }
-            }
-        })
-        .await;
-        drop(elector);
+        if !matches!(sequel, Sequel::Abandon) {
+            campaign.withdraw(FAREWELL).await;
+            self.lines.say(&json!({ "event": "left" }));
+        }
+        drop((elector, self.entry));
+        let _ = tokio::time::timeout(FAREWELL, self.lines.finish()).await;
     }
 
     async fn wait(&mut self, campaign: &mut Campaign) -> Wakeup {
@@ -231,31 +176,28 @@ impl Contest {
             let Self { wanted, shared, lines, .. } = self;
             tokio::select! {
                 elected = campaign.elected() => return Wakeup::Elected(elected),
-                () = shared.stop.notified() => return Wakeup::Stopped,
-                () = gone(wanted, shared, lines) => return Wakeup::Gone,
+                ended = ended(wanted, shared, lines) => return ended,
                 _ = signs.tick() => {}
             }
             lines.say(&json!({ "event": "waits", "position": campaign.position() }));
         }
     }
 
-    /// One tenure. Gives whether it contends on. To drop the leadership says that the work has
-    /// stopped.
-    async fn lead(&mut self, leadership: Leadership) -> bool {
+    /// One tenure.
+    async fn lead(&mut self, leadership: Leadership) -> Sequel {
         let token = leadership.token();
         self.shared.lock().lead = Some(leadership.lead());
         let mut renewals = tokio::time::interval(self.wanted.ttl.renew_interval());
         renewals.tick().await;
         self.tell("elected", token);
         let mut asked = false;
-        loop {
+        let ending = loop {
             let happened = {
                 let Self { wanted, shared, lines, .. } = self;
                 tokio::select! {
                     lost = leadership.lost() => Wakeup::Lost(lost.loss.as_str()),
                     () = leadership.handover_asked(), if !asked => Wakeup::HandOverAsked,
-                    () = shared.stop.notified() => Wakeup::Stopped,
-                    () = gone(wanted, shared, lines) => Wakeup::Gone,
+                    ended = ended(wanted, shared, lines) => ended,
                     _ = renewals.tick() => Wakeup::Renewal,
                 }
             };
@@ -266,41 +208,61 @@ impl Contest {
                     let next = format!("stop the work, then DELETE this path with ?token={token}");
                     self.lines.say(&json!({ "event": "hand_over", "token": token, "next": next }));
                 }
-                Wakeup::Lost(why) => {
-                    self.lines.say(&json!({ "event": "lost", "token": token, "reason": why }));
-                    // An evicted leader may believe in its lease to its end.
-                    self.outwait().await;
-                    let mut known = self.shared.lock();
-                    known.lead = None;
-                    return !known.stopped;
-                }
-                Wakeup::Stopped => return false,
-                Wakeup::Gone => {
-                    self.shared.lock().over = true;
-                    self.outwait().await;
-                    return false;
-                }
+                ending => break ending,
             }
+        };
+        if let Wakeup::Lost(why) = ending {
+            self.lines.say(&json!({ "event": "lost", "token": token, "reason": why }));
         }
+        self.end(leadership, &ending).await
+    }
+
+    /// Gives a tenure up when its work has stopped for sure.
+    async fn end(&self, leadership: Leadership, ending: &Wakeup) -> Sequel {
+        let is_lost = matches!(ending, Wakeup::Lost(_));
+        let (told, has_ticket) = {
+            let mut known = self.shared.lock();
+            // From here on no check promises time or gives a ticket.
+            known.over = true;
+            (known.told, known.ticket.is_some())
+        };
+        let until = match ending {
+            Wakeup::Silent | Wakeup::Replaced if has_ticket => Moment::default(),
+            // The successor of a process that was killed elsewhere would wait for each renewal.
+            Wakeup::Gone if has_ticket && self.wanted.process.is_none() => {
+                told.min(clock::moment() + LAST_WORD)
+            }
+            // An evicted leader, too, may believe in its lease to its end.
+            _ => told,
+        };
+        let has_stopped = matches!(ending, Wakeup::Stopped) || self.outwait(until).await;
+        let mut known = self.shared.lock();
+        if has_ticket && !has_stopped && !known.stopped {
+            let Application { election, id, .. } = &self.wanted;
+            tracing::info!(%election, %id, "a leader has left this port: it goes on at another, or its lease ends");
+            return Sequel::Abandon;
+        }
+        (known.lead, known.ticket, known.over) = (None, None, false);
+        leadership.resign();
+        if is_lost && !has_stopped && !known.stopped { Sequel::Contend } else { Sequel::Leave }
     }
 
     /// A client that checks its lease is told its end only when it asks: then a silent one has no
     /// reason to believe in it for longer.
     fn tell(&mut self, word: &str, token: Token) {
-        if self.wanted.checks {
+        if self.wanted.hang.is_some() {
             self.lines.say(&json!({ "event": word, "token": token }));
-        } else if let Some((token, until, _)) = self.shared.tell() {
-            let until = uptime(until);
+        } else if let Some(promise) = self.shared.promise() {
+            let (token, until) = (promise.token, uptime(promise.until));
             self.lines.say(&json!({ "event": word, "token": token, "until_uptime": until }));
         }
     }
 
-    /// Waits until the work has stopped for sure: the client says so, or cannot believe in its
-    /// lease any longer, or is dead and had said that this is enough.
-    async fn outwait(&self) {
+    /// Waits until this moment. True when the work has stopped before: the client says so, or is dead.
+    async fn outwait(&self, until: Moment) -> bool {
         let over = async {
             loop {
-                let left = self.shared.lock().told.since(clock::moment());
+                let left = until.since(clock::moment());
                 if left.is_zero() {
                     return;
                 }
@@ -309,37 +271,49 @@ impl Contest {
             }
         };
         tokio::select! {
-            () = over => {}
-            () = death(&self.wanted) => {}
-            () = self.shared.stop.notified() => {}
+            biased;
+            () = stopped(&self.wanted, &self.shared) => true,
+            () = self.shared.replace.notified() => false,
+            () = over => false,
         }
     }
 }
 
-/// The death of the process with which the client's work ends.
-async fn death(wanted: &Application) {
+/// Ends when the client says that its work has stopped, or the process dies with which that ends.
+async fn stopped(wanted: &Application, shared: &Registration) {
     match &wanted.process {
-        Some(process) => process.death().await,
-        None => std::future::pending().await,
+        Some(process) => tokio::select! {
+            () = process.death() => {}
+            () = shared.stop.notified() => {}
+        },
+        None => shared.stop.notified().await,
     }
 }
 
 /// Ends when nobody is at the other end any more.
-async fn gone(wanted: &Application, shared: &Registration, lines: &mut Lines) {
+async fn ended(wanted: &Application, shared: &Registration, lines: &mut Lines) -> Wakeup {
     let silent = async {
-        if !wanted.checks {
-            std::future::pending::<()>().await;
-        }
+        let Some(hang) = wanted.hang else { return std::future::pending().await };
+        // The lease of a client with a ticket has yet to run out afterwards. If the client is only
+        // slow, it comes again and has lost nothing.
+        let early = hang.saturating_sub(wanted.ttl.get()).max(wanted.ttl.get() / 2);
         loop {
-            let quiet = clock::moment().since(shared.lock().checked);
-            let Some(left) = wanted.ttl.get().checked_sub(quiet) else { return };
-            tokio::time::sleep(left.max(LOOK)).await;
+            let (checked, ticket) = {
+                let known = shared.lock();
+                (known.checked, known.ticket)
+            };
+            let quiet = clock::moment().since(checked);
+            let limit = if ticket.is_some() { early } else { hang };
+            let Some(left) = limit.checked_sub(quiet) else { return };
+            tokio::time::sleep(left.min(early).max(LOOK)).await;
         }
     };
     tokio::select! {
-        () = lines.gone() => {}
-        () = death(wanted) => {}
-        () = silent => {}
+        biased;
+        () = stopped(wanted, shared) => Wakeup::Stopped,
+        () = shared.replace.notified() => Wakeup::Replaced,
+        () = lines.gone() => Wakeup::Gone,
+        () = silent => Wakeup::Silent,
     }
 }
 

@@ -9,7 +9,7 @@ use std::{
 
 use hyper::StatusCode;
 use serde_json::{Value, json};
-use tenure::Lead;
+use tenure::{Lead, Ticket};
 use tenure_core::{
     CandidateId, ElectionName, Moment, Token,
     timing::{Drift, Ttl, holder_deadline},
@@ -32,6 +32,8 @@ pub(super) struct Registration {
     known: Mutex<Standing>,
     /// The client said that its work has stopped.
     pub(super) stop: Notify,
+    /// The client has come again with the ticket of this tenure.
+    pub(super) replace: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -45,6 +47,19 @@ pub(super) struct Standing {
     pub(super) over: bool,
     /// The work under any tenure has stopped.
     pub(super) stopped: bool,
+    /// Checks give the client a ticket.
+    pub(super) wants_ticket: bool,
+    /// The ticket that the client may have.
+    pub(super) ticket: Option<Ticket>,
+}
+
+/// What a client may believe.
+#[derive(Debug)]
+pub(super) struct Promise {
+    pub(super) token: Token,
+    pub(super) until: Moment,
+    ttl: Duration,
+    ticket: Option<Ticket>,
 }
 
 /// Candidates of this port, by election and id.
@@ -57,7 +72,7 @@ impl Registration {
     }
 
     /// The tenure that lasts, and until when; from now on the client may believe that.
-    pub(super) fn tell(&self) -> Option<(Token, Moment, Duration)> {
+    pub(super) fn promise(&self) -> Option<Promise> {
         let mut known = self.lock();
         if known.over || known.stopped {
             return None;
@@ -65,8 +80,11 @@ impl Registration {
         let lead = known.lead.as_ref()?;
         let now = clock::moment();
         let (token, remaining, ttl) = (lead.check().ok()?, lead.remaining()?, lead.ttl());
+        if known.wants_ticket {
+            known.ticket = Some(lead.ticket()?);
+        }
         known.told = known.told.max(now + remaining);
-        Some((token, now + remaining, ttl))
+        Some(Promise { token, until: now + remaining, ttl, ticket: known.ticket })
     }
 }
 
@@ -97,10 +115,11 @@ impl Candidates {
     pub(super) async fn enter(
         &self,
         key: &(ElectionName, CandidateId),
+        ticket: Option<Ticket>,
     ) -> Result<Arc<Registration>, Problem> {
         let deadline = tokio::time::Instant::now() + 2 * FAREWELL;
         loop {
-            match self.try_enter(key) {
+            match self.try_enter(key, ticket) {
                 Ok(shared) => return Ok(shared),
                 Err(true) if tokio::time::Instant::now() < deadline => {
                     tokio::time::sleep(LOOK).await;
@@ -118,13 +137,22 @@ impl Candidates {
     }
 
     /// The error says whether whoever has the id is about to leave.
-    fn try_enter(&self, key: &(ElectionName, CandidateId)) -> Result<Arc<Registration>, bool> {
+    fn try_enter(
+        &self,
+        key: &(ElectionName, CandidateId),
+        ticket: Option<Ticket>,
+    ) -> Result<Arc<Registration>, bool> {
         let mut all = self.lock();
         if let Some(other) = all.get(key) {
-            let leaves = other.lock().stopped;
-            return Err(leaves);
+            let known = other.lock();
+            let is_the_same = ticket.is_some() && known.ticket == ticket;
+            if is_the_same {
+                other.replace.notify_one();
+            }
+            return Err(known.stopped || is_the_same);
         }
         let shared = Arc::new(Registration::default());
+        shared.lock().ticket = ticket;
         all.insert(key.clone(), Arc::clone(&shared));
         Ok(shared)
     }
@@ -159,12 +187,16 @@ impl Candidates {
     ) -> Result<Value, Problem> {
         let shared = self.find(election, id)?;
         shared.lock().checked = clock::moment();
-        let Some((token, until, ttl)) = shared.tell() else {
+        let Some(Promise { token, until, ttl, ticket }) = shared.promise() else {
             return Ok(json!({ "leads": false, "token": null, "valid_ms": 0 }));
         };
         let valid = by_another_clock(until.since(clock::moment()), drift);
-        let ttl = millis(ttl);
-        Ok(json!({ "leads": true, "token": token, "valid_ms": millis(valid), "ttl_ms": ttl }))
+        let (valid, ttl) = (millis(valid), millis(ttl));
+        let mut answer = json!({ "leads": true, "token": token, "valid_ms": valid, "ttl_ms": ttl });
+        if let Some(ticket) = ticket {
+            answer["resume"] = json!(ticket.to_string());
+        }
+        Ok(answer)
     }
 
     /// The client says that its work has stopped.
@@ -219,14 +251,14 @@ mod tests {
     async fn an_id_is_waited_for_only_when_it_is_about_to_be_free() {
         let candidates = Candidates::default();
         let key = (ElectionName::new("jobs").unwrap(), CandidateId::new("a").unwrap());
-        let former = candidates.enter(&key).await.unwrap();
-        assert_eq!(candidates.enter(&key).await.unwrap_err().code, "duplicate");
+        let former = candidates.enter(&key, None).await.unwrap();
+        assert_eq!(candidates.enter(&key, None).await.unwrap_err().code, "duplicate");
         candidates.stop(&key.0, &key.1, None).unwrap();
         let leaves = async {
             tokio::task::yield_now().await;
             candidates.leave(&key);
         };
-        let (next, ()) = tokio::join!(candidates.enter(&key), leaves);
+        let (next, ()) = tokio::join!(candidates.enter(&key, None), leaves);
         assert!(!Arc::ptr_eq(&next.unwrap(), &former));
     }
 }

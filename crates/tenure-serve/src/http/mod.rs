@@ -3,8 +3,10 @@
 //! One server for every command that has a port (`tenure node`, `dev`, `run`). It asks its node as
 //! any client does, on a thread of its own; the node's loop knows nothing of it.
 
+mod application;
 mod asked;
 mod at_leader;
+mod beginning;
 mod body;
 mod candidate;
 mod candidates;
@@ -13,6 +15,7 @@ mod dashboard;
 mod events;
 mod guard;
 mod leads;
+mod lines;
 mod lone;
 mod operate;
 mod pages;

@@ -11,7 +11,7 @@ use hyper::{
     header::{ALLOW, HeaderValue},
 };
 use serde_json::{Value, json};
-use tenure_core::{CandidateId, ElectionName, Token, View, timing::Ttl};
+use tenure_core::{CandidateId, ElectionName, Token, View};
 use tenure_quorum::{
     client::Client,
     wire::{ElectionDetail, Question, Reply},
@@ -19,6 +19,7 @@ use tenure_quorum::{
 use tokio::{sync::Semaphore, time::timeout};
 
 use super::{
+    application::{self, Application},
     asked::{Target, parse},
     body::{Body, streamed, whole},
     candidate, dashboard,
@@ -26,7 +27,6 @@ use super::{
     guard::{self, Caller},
     operate,
     problem::Problem,
-    process::Process,
     scrape, shape,
     source::{self, Source},
     state::State,
@@ -191,6 +191,7 @@ async fn respond(
         (&Method::GET | &Method::HEAD | &Method::OPTIONS, [word]) => {
             match (probed(Some(&state), word, &asked).await, *word) {
                 (Some(answer), _) => answer,
+                (None, "v1") => Ok(data(&application::abilities(&state))),
                 (None, "metrics") => scrape::answer(&state, &asked, &head.headers).await,
                 (None, file) => dashboard::file(file).ok_or_else(Problem::no_page),
             }
@@ -243,8 +244,8 @@ async fn respond(
         (&Method::PUT, ["v1", "elections", name, "candidates", id]) => {
             state.takes_candidates()?;
             let place = place(&state.contests, "candidates")?;
-            let (election, id) = (parse("election", name)?, parse("id", id)?);
-            let wanted = wanted(&state, election, id, &asked, caller).await?;
+            let names = (parse("election", name)?, parse("id", id)?);
+            let wanted = Application::read(&state, names, &asked, caller).await?;
             candidate::contend(state, wanted, place).await
         }
         (&Method::DELETE, ["v1", "elections", name, "candidates", id]) => {
@@ -365,61 +366,6 @@ fn asks_leader(asked: &Target) -> Result<bool, Problem> {
 async fn detail(client: &Client, election: &ElectionName) -> Result<ElectionDetail, Problem> {
     let detail = client.detail(election).await?;
     detail.ok_or_else(|| Problem::no_election(election))
-}
-
-/// A lease must outlive a change of the quorum leader.
-const TIMEOUTS: u32 = 3;
-
-async fn wanted(
-    state: &State,
-    election: ElectionName,
-    id: CandidateId,
-    asked: &Target,
-    caller: Caller,
-) -> Result<candidate::Application, Problem> {
-    asked.knows(&["ttl_ms", "value", "priority", "rank", "ends", "checks"])?;
-    let next = "leave ttl_ms out to get the default lease";
-    let ttl = asked.value("ttl_ms")?.map(|ms| Ttl::new(Duration::from_millis(ms))).transpose();
-    let ttl = ttl.map_err(|error| Problem::bad("that is no lease", error, next))?;
-    let least = match state.way.source()? {
-        Source::Quorum(client) => {
-            let status = client.cluster().await?.status;
-            // In calm it is shorter for a while: what suits only that would be refused later.
-            status.longest_election_timeout.or(status.election_timeout)
-        }
-        // Connecting says whether the store can keep it.
-        Source::Leases(..) => None,
-    };
-    let least = least.unwrap_or_default() * TIMEOUTS;
-    let usual = || Ttl::new(least).unwrap_or(Ttl::USUAL).max(Ttl::USUAL);
-    let ttl = ttl.unwrap_or_else(usual);
-    if ttl.get() < least {
-        let why = "the quorum may need longer to replace a leader that went silent";
-        let next = format!("ttl_ms={} or more", json::millis(least));
-        return Err(Problem::bad(format!("a lease of {ttl} is too short here"), why, next));
-    }
-    let process = match asked.text("ends") {
-        None | Some("lease") => None,
-        Some("process") => Some(Process::of(caller.other, caller.own).await.map_err(|why| {
-            let what = "this server cannot watch your process";
-            Problem::bad(what, why, "leave ends out: then the lease runs out")
-        })?),
-        Some(other) => {
-            let what = format!("ends cannot be {other:?}");
-            let next = "ends=process or ends=lease";
-            return Err(Problem::bad(what, "work ends with your process, or with the lease", next));
-        }
-    };
-    Ok(candidate::Application {
-        value: asked.text("value").unwrap_or(id.as_str()).to_owned(),
-        election,
-        id,
-        ttl,
-        priority: asked.value("priority")?.unwrap_or(0),
-        rank: asked.value("rank")?.unwrap_or(0),
-        process,
-        checks: asked.value("checks")?.unwrap_or(false),
-    })
 }
 
 #[cfg(test)]

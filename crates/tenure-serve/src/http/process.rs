@@ -13,14 +13,27 @@ use tokio::io::{Interest, unix::AsyncFd};
 #[derive(Debug)]
 pub(super) struct Process(AsyncFd<OwnedFd>);
 
+/// Which process a client says that it is. A proxy has another number, and if it has the same one on
+/// another machine, it was started at another time.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Claim {
+    pub(super) pid: i32,
+    /// Ticks from the start of its machine to its own.
+    pub(super) started: Option<u64>,
+}
+
 impl Process {
-    /// Finds the one process that has the other end. Looks through all of them: not on the thread
-    /// that serves others.
+    /// Finds the process that has the other end: the claimed one, or else the only one. That looks
+    /// through all of them: not on the thread that serves others.
     ///
     /// # Errors
     /// In words, when there is none or several: the death of one of them would prove little.
-    pub(super) async fn of(other: SocketAddr, own: SocketAddr) -> Result<Self, String> {
-        let found = tokio::task::spawn_blocking(move || find(other, own)).await;
+    pub(super) async fn of(
+        other: SocketAddr,
+        own: SocketAddr,
+        claim: Option<Claim>,
+    ) -> Result<Self, String> {
+        let found = tokio::task::spawn_blocking(move || find(other, own, claim)).await;
         let handle = found.map_err(|error| error.to_string())??;
         // Its successor is `unsafe` and asks for just what `OwnedFd` promises.
         #[allow(deprecated)]
@@ -49,22 +62,39 @@ fn is_dead(process: &OwnedFd) -> bool {
     answer.is_ok() && asked[0].revents().contains(PollFlags::IN)
 }
 
-fn find(other: SocketAddr, own: SocketAddr) -> Result<OwnedFd, String> {
+fn find(other: SocketAddr, own: SocketAddr, claim: Option<Claim>) -> Result<OwnedFd, String> {
     let owner = SocketOwner::of(other, own).ok_or("it is not on this machine")?;
     let link = PathBuf::from(format!("socket:[{}]", owner.inode));
+    let Claim { pid, started } = match claim {
+        Some(claim) => claim,
+        None => Claim { pid: only_holder(&link)?, started: None },
+    };
+    let number = Pid::from_raw(pid.max(0)).ok_or("it has no number")?;
+    let handle = pidfd_open(number, PidfdFlags::empty()).map_err(|error| error.to_string())?;
+    let is_it = holds(pid, &link) && started.is_none_or(|started| start_of(pid) == Some(started));
+    // While the process lives, its number belongs to no other.
+    match is_it && !is_dead(&handle) {
+        true => Ok(handle),
+        false => Err(format!("process {pid} does not hold this connection")),
+    }
+}
+
+fn only_holder(link: &PathBuf) -> Result<i32, String> {
     let all = fs::read_dir("/proc").map_err(|error| error.to_string())?;
     let numbers = all.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<i32>().ok());
-    let holders: Vec<i32> = numbers.filter(|pid| holds(*pid, &link)).collect();
-    let [pid] = holders[..] else {
-        return Err(match holders.len() {
-            0 => String::from("this server cannot see its process"),
-            many => format!("{many} processes share the connection"),
-        });
-    };
-    let number = Pid::from_raw(pid).ok_or("it has no number")?;
-    let handle = pidfd_open(number, PidfdFlags::empty()).map_err(|error| error.to_string())?;
-    // The number may have gone to another process before it was opened, but not since.
-    if holds(pid, &link) { Ok(handle) } else { Err(String::from("its process has just ended")) }
+    let holders: Vec<i32> = numbers.filter(|pid| holds(*pid, link)).collect();
+    match holders[..] {
+        [pid] => Ok(pid),
+        [] => Err(String::from("this server cannot see its process")),
+        _ => Err(format!("{} processes share the connection", holders.len())),
+    }
+}
+
+/// Field 22 of a process's `stat`. The second, its name in brackets, may hold anything.
+fn start_of(pid: i32) -> Option<u64> {
+    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
+    let stat = String::from_utf8_lossy(&stat);
+    stat.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()
 }
 
 /// Whether a process has this socket open.

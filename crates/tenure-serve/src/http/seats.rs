@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use super::body::Body;
 
 /// Connections at once, unless this process may open few files.
-const CONNECTIONS: usize = 2048;
+const CONNECTIONS: usize = 6144;
 
 /// How many seats a port has. Nodes and clients of this process need files, too.
 pub(super) fn connections() -> usize {

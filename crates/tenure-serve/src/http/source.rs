@@ -1,7 +1,7 @@
 //! What answers for the elections that are shown.
 
 use std::{
-    sync::{Arc, OnceLock},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
     time::Duration,
 };
 
@@ -29,15 +29,27 @@ pub(super) enum Source {
 
 /// The way to it: at first it may be that nobody answers. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub(super) struct SharedSource(Arc<OnceLock<Source>>);
+pub(super) struct SharedSource {
+    source: Arc<OnceLock<Source>>,
+    /// Why the last attempt failed.
+    trouble: Arc<Mutex<Option<String>>>,
+}
 
 impl SharedSource {
     pub(super) fn found(&self, source: Source) {
-        let _ = self.0.set(source);
+        let _ = self.source.set(source);
+    }
+
+    pub(super) fn missed(&self, why: String) {
+        *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = Some(why);
     }
 
     pub(super) fn source(&self) -> Result<&Source, Problem> {
-        self.0.get().ok_or_else(|| Problem::no_quorum("no node or store has answered yet"))
+        self.source.get().ok_or_else(|| {
+            let trouble = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
+            let why = trouble.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
+            Problem::no_quorum(format!("no node or store has answered yet{why}"))
+        })
     }
 
     /// For what only a quorum of Tenure nodes can tell or do.

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tenure::Elector;
+use tenure::{Elector, Ticket};
 use tenure_core::{
     ClusterId, ElectionName,
     backend::StoreUrl,
@@ -28,8 +28,9 @@ use crate::{metrics::Numbers, near};
 
 /// Connections that stay open for events or for a candidate: others must get an answer, too.
 const STREAMS: usize = 1536;
-/// Candidates at once: each has a thread that renews its lease.
-const CANDIDATES: usize = 256;
+/// Candidates at once, at least and at most. Each has a thread that renews its lease, two connections
+/// and a dozen open files.
+const CANDIDATES: (usize, usize) = (256, 2048);
 /// First and longest pause between two attempts to reach the elections.
 const PAUSE: Duration = Duration::from_millis(200);
 const SELDOM: Duration = Duration::from_secs(2);
@@ -147,7 +148,7 @@ impl State {
         let found = way.clone();
         tokio::spawn(async move {
             if let Some(sought) = finding {
-                found.found(sought.find().await);
+                found.found(sought.find(&found).await);
             }
             recorder.begin().await;
         });
@@ -161,7 +162,9 @@ impl State {
             contends,
             numbers,
             streams: Arc::new(Semaphore::new(STREAMS.min(connections() * 3 / 4))),
-            contests: Arc::new(Semaphore::new(CANDIDATES)),
+            contests: Arc::new(Semaphore::new(
+                (connections() / 3).clamp(CANDIDATES.0, CANDIDATES.1),
+            )),
             is_node,
             shows_node,
             contest,
@@ -169,7 +172,11 @@ impl State {
     }
 
     /// An elector for one candidate, whose session has nothing to do with the life of this process.
-    pub(super) async fn elector(&self, ttl: Ttl) -> Result<Elector, tenure::Error> {
+    pub(super) async fn elector(
+        &self,
+        ttl: Ttl,
+        ticket: Option<Ticket>,
+    ) -> Result<Elector, tenure::Error> {
         let how = Elector::builder().ttl(ttl.get()).drift(self.drift).local_proof(false);
         let (endpoints, certificates, cluster) = match &self.contest {
             Contest::Quorum { endpoints, certificates, cluster } => {
@@ -179,7 +186,20 @@ impl State {
         };
         let how = certificates.map_or(how.clone(), |files| how.certificates(files));
         let how = cluster.map_or(how.clone(), |cluster| how.cluster(cluster));
+        let how = ticket.map_or(how.clone(), |ticket| how.resume(ticket));
         how.reach(endpoints).await
+    }
+
+    pub(super) fn is_at_quorum(&self) -> bool {
+        matches!(self.contest, Contest::Quorum { .. })
+    }
+
+    /// The kind of store, as its URLs begin.
+    pub(super) fn store(&self) -> &str {
+        match &self.contest {
+            Contest::Quorum { .. } => "quorum",
+            Contest::Leases(url) => url.scheme(),
+        }
     }
 
     /// Whether candidates can come through this port. The kernel ends what is held in files when
@@ -203,7 +223,7 @@ enum Destination {
 
 impl Destination {
     /// Goes on until somebody answers: a server outlives a cluster that is not there yet.
-    async fn find(self) -> Source {
+    async fn find(self, way: &SharedSource) -> Source {
         let mut pause = PAUSE;
         loop {
             let found = match &self {
@@ -219,7 +239,7 @@ impl Destination {
             };
             match found {
                 Ok(source) => return source,
-                Err(error) => tracing::debug!(%error, "HTTP says what it knows; elections follow"),
+                Err(why) => way.missed(why),
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(SELDOM);

@@ -139,6 +139,9 @@ impl World {
 
     fn elected(&mut self, at: usize, election: ElectionName, token: Token) {
         let process = &mut self.processes[at];
+        if process.moved.is_some_and(|(moved, _)| moved == token) && !process.holds.is_empty() {
+            return;
+        }
         process.holds.insert(election.clone(), (token, Hold::Leading));
         process.working.insert(election.clone(), token);
         let incarnation = process.incarnation;

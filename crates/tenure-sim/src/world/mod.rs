@@ -8,7 +8,8 @@ mod by_key;
 pub(crate) mod disk;
 mod heal;
 mod link;
-pub(crate) mod net;
+pub(crate) mod moves;
+mod net;
 mod node;
 mod operator;
 mod output;
@@ -62,6 +63,8 @@ pub(crate) struct World {
     pub(crate) calm: bool,
     /// Draws how leases change, in the runs in which they do.
     retimer: Option<Chance>,
+    /// In runs in which tenures move to another contender.
+    mover: Option<Chance>,
     /// The clients that write records, in the runs that have some.
     records: Option<records::RecordClients>,
     /// Draws the nodes that are killed and start again at once, in the runs in which that is
@@ -159,6 +162,7 @@ impl World {
             Event::Audit => self.audit(),
             Event::Trouble => self.trouble(),
             Event::Retime => self.retime(),
+            Event::Move => self.move_tenure(),
             Event::Records => self.act_on_records(),
             Event::Restart => self.restart_node(),
             Event::Stall => self.stall(),

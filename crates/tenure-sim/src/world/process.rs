@@ -61,6 +61,8 @@ pub(crate) struct Process {
     pub(crate) views: BTreeMap<ElectionName, (Revision, Option<Token>, bool)>,
     /// What a shell that counts its lease from the acknowledgement takes for its deadline.
     pub(crate) careless_until: Moment,
+    /// The tenure that it took to another contender, and what the one before had promised.
+    pub(crate) moved: Option<(Token, Moment)>,
     /// Requests of an operator.
     pub(crate) requests: u64,
     pub(crate) closing: bool,
@@ -92,6 +94,7 @@ impl Process {
             wakes_at: u64::MAX,
             views: BTreeMap::new(),
             careless_until: Moment::default(),
+            moved: None,
             requests: 0,
             closing: false,
             early: Early::default(),
@@ -359,9 +362,12 @@ impl World {
         let process = &self.processes[at];
         let validity = process.contender.validity();
         let until = validity.map_or(Moment::default(), |(_, until)| until);
-        process.up
-            && process.contender.phase(election) == Phase::Leading
-            && self.moment(at) < until.max(process.careless_until)
+        let leads = process.contender.phase(election) == Phase::Leading
+            && self.moment(at) < until.max(process.careless_until);
+        let was_promised = process.moved.is_some_and(|(token, until)| {
+            process.holds.get(election) == Some(&(token, Hold::Leading)) && self.moment(at) < until
+        });
+        process.up && (leads || was_promised)
     }
 
     pub(crate) fn plan_act(&mut self, at: usize, wait: u64, act: Act) {

@@ -142,6 +142,7 @@ impl World {
         let mut world = Self::build(chance, setup, faults, mutant, readable);
         world.plan_trouble();
         world.begin_retiming(seed);
+        world.begin_moves(seed);
         world.begin_records(seed);
         world.begin_restarts(seed);
         world.begin_versions(seed);
@@ -172,6 +173,7 @@ impl World {
             counts: Counts::default(),
             calm: false,
             retimer: None,
+            mover: None,
             records: None,
             restarter: None,
             upgrader: None,

@@ -7,6 +7,7 @@ use core::{ops::RangeInclusive, time::Duration};
 use tenure_core::{ClusterId, Incarnation};
 use tenure_core::{
     backend::{Backend, Connect, ConnectError, StoreUrl},
+    candidate::Ticket,
     timing::{Drift, Ttl, adaptive::TtlRange},
 };
 #[cfg(has = "client")]
@@ -33,6 +34,7 @@ pub struct ElectorBuilder {
     local_proof: bool,
     pub(super) only_looks: bool,
     on_thread_start: Option<fn() -> std::io::Result<()>>,
+    resumes: Option<Ticket>,
     #[cfg(has = "client")]
     certificates: Option<Files>,
     #[cfg(has = "client")]
@@ -51,6 +53,7 @@ impl Default for ElectorBuilder {
             local_proof: true,
             only_looks: false,
             on_thread_start: None,
+            resumes: None,
             #[cfg(has = "client")]
             certificates: None,
             #[cfg(has = "client")]
@@ -169,6 +172,15 @@ impl ElectorBuilder {
         self
     }
 
+    /// For Tenure's HTTP port: the elector's only campaign goes on with the tenure of this
+    /// [`Lead::ticket`](crate::Lead::ticket), or ends with [`Error::Lost`]. At a quorum only.
+    #[cfg(has = "client")]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn resume(self, ticket: Ticket) -> Self {
+        Self { resumes: Some(ticket), ..self.ttl(ticket.ttl.get()).local_proof(false) }
+    }
+
     /// Connects to whatever the URL names:
     ///
     /// | URL | store |
@@ -265,7 +277,7 @@ impl ElectorBuilder {
         // Every elector numbers its own sessions, so each speaks for a start of its own; the
         // death of the process is proved for all of them.
         let process = system::draw_incarnation().map_err(Error::Thread)?;
-        let options = self.options(process)?;
+        let options = self.options(self.resumes.map_or(process, |it| it.session.process))?;
         self.start_at_quorum(Reach::Endpoints(endpoints, options)).await
     }
 
@@ -301,7 +313,13 @@ impl ElectorBuilder {
 
     async fn start(self, reach: Reach, ttl: TtlRange) -> Result<Elector, Error> {
         let (drift, reserve, first) = (self.drift, self.time_to_stop, self.on_thread_start);
-        let setting = Setting { reach, ttl, reserve, drift, first };
+        let resumes = match self.resumes {
+            Some(ticket) => {
+                Some((ticket, system::draw_incarnation().map_err(Error::Thread)?.get()))
+            }
+            None => None,
+        };
+        let setting = Setting { reach, ttl, reserve, drift, first, resumes };
         let running = testing::real(keeper::start(setting)).await?;
         let Running { reached, orders, shared, runtime } = running;
         let (longest_ttl, campaigns) = (ttl.longest().get(), Arc::default());

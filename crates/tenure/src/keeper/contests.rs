@@ -7,7 +7,7 @@ use std::{
 
 use core::time::Duration;
 use tenure_core::{
-    CandidateId, ElectionName, Moment, Token,
+    CandidateId, ElectionName, Moment, SessionId, Token,
     candidate::{Loss, Notice},
 };
 use tokio::sync::mpsc::UnboundedSender;
@@ -172,17 +172,18 @@ impl Contests {
     pub(super) fn close(&self) {
         for (election, contest) in &self.of {
             let over = Hold::Lost(Loss::Expired, Moment::default());
-            if contest.tenure.as_ref().is_some_and(|tenure| tenure.set(over)) {
+            let has_ended = contest.tenure.as_ref().is_some_and(|tenure| tenure.set(over));
+            if has_ended && !self.shared.has_ticket_out() {
                 self.shared.journal.tell(contest.event(election, EventKind::Resigned));
             }
         }
     }
 
-    /// Passes a notice on.
+    /// Passes a notice on that is no grant.
     pub(super) fn tell(&mut self, notice: Notice) {
         let election = match &notice {
-            Notice::Elected { election, token } => return self.grant(election, *token),
-            Notice::Waiting { election, .. }
+            Notice::Elected { election, .. }
+            | Notice::Waiting { election, .. }
             | Notice::HandoverAsked { election, .. }
             | Notice::Lost { election, .. }
             | Notice::Left { election }
@@ -220,11 +221,11 @@ impl Contests {
 
     /// A grant travels as the `Leadership` itself. One that nobody takes, because the campaign
     /// was dropped, withdrawn or replaced, resigns like any other that is dropped.
-    fn grant(&mut self, election: &ElectionName, token: Token) {
+    pub(super) fn grant(&mut self, election: &ElectionName, held: (SessionId, Token)) {
         let Some(contest) = self.of.get_mut(election) else { return };
         let Some(orders) = self.shared.sender() else { return };
         let candidate = contest.candidate.clone();
-        let tenure = Arc::new(Tenure::new(election.clone(), candidate, token, contest.stall_after));
+        let tenure = Arc::new(Tenure::new(election.clone(), candidate, held, contest.stall_after));
         let stalls_at = tenure.stalls_at();
         contest.tenure = Some(Arc::clone(&tenure));
         let event = contest.event(election, EventKind::Elected);

@@ -98,6 +98,15 @@ impl Line {
         either!(self, line => line.ask(request, command, now));
     }
 
+    /// Tells a node again what is followed. Without a campaign it would not know.
+    pub(super) fn begin_again(&mut self) {
+        match self {
+            #[cfg(has = "client")]
+            Self::Quorum(line) => line.begin_again(),
+            Self::Store(_) => {}
+        }
+    }
+
     /// A renewal, once.
     pub(super) fn renew(&mut self, session: SessionId, renewal: u64) {
         either!(self, line => line.renew(session, renewal));

@@ -107,7 +107,7 @@ impl QuorumLine {
         })
     }
 
-    fn begin_again(&mut self) {
+    pub(super) fn begin_again(&mut self) {
         let now = system::moment();
         self.line.connected(now);
         self.send(now);

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use core::time::Duration;
 use tenure_core::{
     backend::Connect,
-    candidate::Contender,
+    candidate::{Contender, Ticket},
     timing::{Drift, adaptive::TtlRange},
 };
 #[cfg(has = "client")]
@@ -58,6 +58,8 @@ pub(crate) struct Setting {
     pub(crate) drift: Drift,
     /// What its thread does first.
     pub(crate) first: Option<fn() -> std::io::Result<()>>,
+    /// The tenure that its first campaign goes on with, and a random number.
+    pub(crate) resumes: Option<(Ticket, u64)>,
 }
 
 /// A keeper that runs.
@@ -78,6 +80,7 @@ pub(crate) async fn start(setting: Setting) -> Result<Running, Error> {
     let (renewed, renewals) = watch::channel(Duration::ZERO);
     let validity = Validity::new(setting.ttl.first(), renewals);
     let shared = Arc::new(ElectorState::new(validity, orders.downgrade()));
+    shared.set_ticket_out(setting.resumes.is_some());
     let kept = Arc::clone(&shared);
     let thread = std::thread::Builder::new().name(String::from("tenure-keeper"));
     let thread = thread.spawn(move || {
@@ -107,7 +110,7 @@ async fn live(
     ready: oneshot::Sender<Result<(Destination, Handle), Error>>,
     ordered: UnboundedReceiver<Order>,
 ) {
-    let Setting { reach, ttl, reserve, drift, first: _ } = setting;
+    let Setting { reach, ttl, reserve, drift, first: _, resumes } = setting;
     #[cfg(has = "client")]
     let is_on_node = !matches!(reach, Reach::Endpoints(..) | Reach::Store { .. });
     let (reached, line, mut contender) = match reached(reach, ttl, drift, &shared).await {
@@ -129,6 +132,7 @@ async fn live(
         postponed: BTreeMap::new(),
         observers: Observers::default(),
         silence: Silence::None,
+        resumes,
         settling: Vec::new(),
         reached: reached.clone(),
         #[cfg(has = "client")]

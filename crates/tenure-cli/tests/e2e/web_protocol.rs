@@ -1,0 +1,316 @@
+//! What the packages for other languages ask of a port: see `internals/clients.md`.
+
+use std::{
+    io::{BufRead, BufReader, Read},
+    net::TcpStream,
+    process::Command,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use tenure_testkit::servers::Redis;
+
+use crate::support::{
+    Cluster,
+    cluster::Plan,
+    journal::Journal,
+    ports::free_address,
+    process::{Process, program},
+    prometheus::until,
+    web::Web,
+};
+
+const PATH: &str = "/v1/elections/jobs/candidates";
+/// A lease that no test outlasts: who leads next was not elected because it ran out.
+const LONG: &str = "checks=true&ttl_ms=600000";
+
+/// A candidate whose connection belongs to this process.
+struct Client {
+    web: Web,
+    id: &'static str,
+    lines: BufReader<TcpStream>,
+    /// Its first line.
+    terms: Value,
+}
+
+impl Client {
+    #[track_caller]
+    fn contend(web: &Web, id: &'static str, how: &str) -> Self {
+        Self::attempt(web, id, how).unwrap_or_else(|problem| panic!("{id}?{how}: {problem}"))
+    }
+
+    /// The error is the problem's code.
+    fn attempt(web: &Web, id: &'static str, how: &str) -> Result<Self, String> {
+        let mut lines = BufReader::new(web.send(&format!("PUT {PATH}/{id}?{how}"), "", ""));
+        let mut line = String::new();
+        while !line.starts_with('{') {
+            line.clear();
+            assert!(lines.read_line(&mut line).unwrap() > 0, "{id}?{how}: no answer");
+        }
+        let terms: Value = serde_json::from_str(&line).unwrap();
+        match terms["code"].as_str() {
+            Some(code) => Err(code.to_owned()),
+            None => Ok(Self { web: web.clone(), id, lines, terms }),
+        }
+    }
+
+    /// Goes on with a tenure, as soon as the port has a quorum.
+    fn resume(web: &Web, id: &'static str, key: &str) -> Result<Self, String> {
+        until("an answer of a quorum", || {
+            let answer = Self::attempt(web, id, &format!("checks=true&resume={key}"));
+            let is_open = |code: &String| ["no_quorum", "unreachable"].contains(&code.as_str());
+            (!answer.as_ref().is_err_and(is_open)).then_some(answer)
+        })
+    }
+
+    #[track_caller]
+    fn hears(&mut self, event: &str) -> Value {
+        for line in self.lines.by_ref().lines() {
+            let line: Value = serde_json::from_str(&line.unwrap()).unwrap();
+            if line["event"] == event {
+                return line;
+            }
+        }
+        panic!("{} never hears {event}", self.id)
+    }
+
+    #[track_caller]
+    fn check(&self) -> Value {
+        self.web.post(&format!("{PATH}/{}/check", self.id), "").ok()
+    }
+
+    /// Waits for its tenure, and gives its token and key.
+    #[track_caller]
+    fn leads(&mut self) -> (u64, String) {
+        let token = self.hears("elected")["token"].as_u64().unwrap();
+        let lease = self.check();
+        assert_eq!(lease["token"], token, "{lease}");
+        (token, lease["resume"].as_str().unwrap_or_default().to_owned())
+    }
+
+    #[track_caller]
+    fn release(mut self, token: u64) {
+        self.web.ask(&format!("DELETE {PATH}/{}?token={token}", self.id), "", "").ok();
+        self.hears("left");
+    }
+}
+
+fn cluster(nodes: usize) -> Cluster {
+    let cluster = Plan::new(nodes).without_candidates().with("--voters=3 --http=127.0.0.1:0");
+    let cluster = cluster.start();
+    cluster.names().iter().for_each(|name| Web::of(&cluster, name).becomes("/readyz", 200));
+    cluster
+}
+
+fn leader(web: &Web) -> Value {
+    web.get("/v1/elections/jobs?confirm=1").ok()["leader"]["token"].clone()
+}
+
+fn own_pid() -> String {
+    let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
+    let started = stat.rsplit_once(')').unwrap().1.split_whitespace().nth(19).unwrap();
+    format!("pid={}&pid_started={started}", std::process::id())
+}
+
+#[test]
+fn only_the_process_that_holds_the_connection_is_watched_and_may_be_busy() {
+    let cluster = cluster(1);
+    let web = Web::of(&cluster, "n1");
+    let all = json!(["candidates", "pid", "hang_ms", "wait_ms", "slot", "resume"]);
+    assert_eq!(web.get("/v1").ok()["can"], all);
+    let (pid, parent) = (std::process::id(), std::os::unix::process::parent_id());
+    for (id, claim, ends, hang) in [
+        ("a", own_pid(), "process", 900_000),
+        ("b", format!("pid={pid}&pid_started=1"), "lease", 600_000),
+        ("c", format!("pid={parent}"), "lease", 600_000),
+        ("d", String::from("pid=-1"), "lease", 600_000),
+        ("e", format!("ends=lease&{}", own_pid()), "lease", 600_000),
+    ] {
+        let terms = Client::contend(&web, id, &format!("{LONG}&hang_ms=900000&{claim}")).terms;
+        assert_eq!((&terms["ends"], &terms["hang_ms"]), (&json!(ends), &json!(hang)), "{claim}");
+    }
+    for wrong in ["hang_ms=1", "resumable=true", "checks=true&resume=1", "slot=", "wait_ms=-1"] {
+        assert_eq!(Client::attempt(&web, "x", wrong).err().unwrap(), "bad_request", "{wrong}");
+    }
+}
+
+#[test]
+fn a_killed_process_is_followed_without_waiting_for_its_lease_also_with_a_ticket() {
+    let (cluster, heard) = (cluster(1), Arc::new(Journal::default()));
+    let web = Web::of(&cluster, "n1");
+    let mut curl = Command::new("sh");
+    curl.args(["-c", "exec curl -sN -X PUT \"$0&pid=$$\""]);
+    curl.arg(web.url(&format!("{PATH}/a?{LONG}&resumable=true")));
+    let mut first = Process::start("a", curl, &cluster.path().join("curl.log"), &heard);
+    heard.wait(0, "its tenure", |line| line.event == "elected");
+    let key = web.post(&format!("{PATH}/a/check"), "").ok()["resume"].clone();
+    let mut next = Client::contend(&web, "b", LONG);
+    first.kill();
+    next.leads();
+    assert_eq!(Client::resume(&web, "c", key.as_str().unwrap()).err().unwrap(), "tenure_over");
+}
+
+#[test]
+fn a_busy_process_keeps_its_token_and_a_hung_one_does_not() {
+    let cluster = cluster(1);
+    let web = Web::of(&cluster, "n1");
+    let how = format!("checks=true&resumable=true&ttl_ms=3000&hang_ms=12000&{}", own_pid());
+    let mut busy = Client::contend(&web, "a", &how);
+    let (token, _) = busy.leads();
+    let mut next = Client::contend(&web, "b", LONG);
+    // Each of these lines is a quarter of the lease.
+    (0..6).for_each(|_| drop(busy.hears("renewed")));
+    let asked = Instant::now();
+    assert_eq!(busy.check()["token"], token);
+    next.leads();
+    assert!(asked.elapsed() > Duration::from_secs(9), "{:?}", asked.elapsed());
+}
+
+#[test]
+fn who_does_not_wait_is_told_so_and_a_slot_is_taken_once() {
+    let cluster = cluster(1);
+    let web = Web::of(&cluster, "n1");
+    let attempt = |id, how: &str| Client::attempt(&web, id, &format!("{LONG}&{how}"));
+    let mut first = attempt("a", "slot=2026-12-25T10").unwrap();
+    let (token, _) = first.leads();
+    for (id, how) in [("b", "wait_ms=0"), ("b", "wait_ms=50"), ("b", "slot=x"), ("a", "wait_ms=0")]
+    {
+        assert_eq!(attempt(id, how).err().unwrap(), "not_elected", "{id} {how}");
+    }
+    assert_eq!(web.get("/v1/elections/jobs").ok()["candidates"], 1);
+    first.release(token);
+    for slot in ["slot=2026-12-25T10", "slot=2026-12-25T09"] {
+        assert_eq!(attempt("b", slot).err().unwrap(), "slot_taken", "{slot}");
+    }
+    let mut second = attempt("b", "slot=2026-12-25T11").unwrap();
+    let (token, _) = second.leads();
+    std::thread::scope(|scope| {
+        let waits = scope.spawn(|| attempt("c", "wait_ms=600000").unwrap().leads());
+        until("c", || (web.get("/v1/elections/jobs").ok()["candidates"] == 2).then_some(()));
+        second.release(token);
+        assert!(waits.join().unwrap().0 > token);
+    });
+}
+
+#[test]
+fn a_tenure_goes_on_at_every_kind_of_port_and_ends_by_its_clients_word() {
+    let mut cluster = cluster(3);
+    cluster.plan_node("n4");
+    cluster.start_node("n4");
+    let mut client =
+        Client::contend(&Web::of(&cluster, "n1"), "a", &format!("{LONG}&resumable=true"));
+    let tenure = client.leads();
+    // Its node dies, it moves to a relay, it comes again to the same port, and leaves one that lives on.
+    cluster.kill("n1");
+    let mut left = Vec::new();
+    for name in ["n2", "n4", "n4", "n3"] {
+        let moved = Client::resume(&Web::of(&cluster, name), "a", &tenure.1).unwrap();
+        left.push(std::mem::replace(&mut client, moved));
+        assert_eq!(client.leads(), tenure, "{name}");
+    }
+    let mut next = Client::contend(&Web::of(&cluster, "n2"), "b", LONG);
+    // Every port hears of an eviction, and none but the client may confirm it.
+    client.web.post("/v1/elections/jobs/evict", "{}").ok();
+    for port in [0, 3] {
+        let port = if port == 0 { &mut client } else { &mut left[port] };
+        assert_eq!(port.hears("lost")["reason"], "evicted");
+    }
+    assert_eq!(
+        Client::resume(&Web::of(&cluster, "n2"), "a", &tenure.1).err().unwrap(),
+        "tenure_over"
+    );
+    drop(left);
+    assert_eq!(leader(&client.web), tenure.0);
+    client.release(tenure.0);
+    assert!(next.leads().0 > tenure.0);
+}
+
+/// The first port would release the tenure when its own last promise has passed.
+#[test]
+fn a_port_that_was_left_ends_no_tenure_and_an_abandoned_one_runs_out() {
+    let cluster = cluster(3);
+    let (one, other) = (Web::of(&cluster, "n1"), Web::of(&cluster, "n2"));
+    let mut first = Client::contend(&one, "a", "checks=true&resumable=true&ttl_ms=4000");
+    let (token, key) = first.leads();
+    let mut next = Client::contend(&other, "b", LONG);
+    let mut moved = Client::resume(&other, "a", &key).unwrap();
+    let mut promised = Instant::now();
+    // The first port lets its silent client go meanwhile, and its promise passes.
+    for _ in 0..7 {
+        moved.hears("renewed");
+        let (asked, lease) = (Instant::now(), moved.check());
+        assert_eq!(lease["token"], token, "{lease}");
+        promised = asked + Duration::from_millis(lease["valid_ms"].as_u64().unwrap());
+    }
+    let mut rest = String::new();
+    first.lines.read_to_string(&mut rest).unwrap();
+    assert!(!rest.contains("left"), "{rest}");
+    drop(moved);
+    next.leads();
+    assert!(Instant::now() >= promised);
+    assert_eq!(Client::resume(&one, "a", &key).err().unwrap(), "tenure_over");
+}
+
+fn agent(url: &str, dir: &std::path::Path) -> (Process, Web) {
+    let (http, mut command) = (free_address(), program());
+    command.args(["agent", "--json", "--url", url, "--http", &http]);
+    let heard = Arc::new(Journal::default());
+    let process = Process::start("agent", command, &dir.join("agent.log"), &heard);
+    heard.wait(0, "its port", |line| line.event == "agent_started");
+    (process, Web::at(&http))
+}
+
+#[test]
+fn a_tenure_outlives_the_agent_in_front_of_a_quorum() {
+    let cluster = cluster(1);
+    let (mut process, web) = agent(&cluster.url(), cluster.path());
+    web.becomes("/readyz", 200);
+    let tenure = Client::contend(&web, "a", &format!("{LONG}&resumable=true")).leads();
+    process.ask_to_stop(Signal::TERM);
+    assert_eq!(process.exit_code(), 0);
+    let (_process, web) = agent(&cluster.url(), cluster.path());
+    assert_eq!(Client::resume(&web, "a", &tenure.1).unwrap().leads(), tenure);
+}
+
+#[test]
+fn an_agent_elects_on_redis_and_says_what_it_cannot_do() {
+    let dir = tempfile::tempdir().unwrap();
+    let redis = Redis::start(dir.path(), &["save", ""]).unwrap();
+    let (_agent, web) = agent(&format!("{}?longest=5s", redis.url()), dir.path());
+    web.becomes("/readyz", 200);
+    let can =
+        json!({ "store": "redis", "can": ["candidates", "pid", "hang_ms", "wait_ms", "slot"] });
+    let told = web.get("/v1").ok();
+    assert_eq!((&told["store"], &told["can"]), (&can["store"], &can["can"]));
+    let how = format!("checks=true&resumable=true&hang_ms=600000&{}", own_pid());
+    let mut first = Client::contend(&web, "a", &how);
+    let (token, key) = first.leads();
+    assert_eq!(key, "");
+    let attempt = |more: &str| Client::attempt(&web, "b", &format!("{how}&{more}"));
+    assert_eq!(attempt("resume=1-1-1-12c0").err().unwrap(), "only_leases");
+    assert_eq!(attempt("slot=1").err().unwrap(), "not_elected");
+    first.release(token);
+    let mut second = attempt("slot=1").unwrap();
+    let (later, _) = second.leads();
+    assert!(later > token);
+    second.release(later);
+    assert_eq!(attempt("slot=1").err().unwrap(), "slot_taken");
+}
+
+#[test]
+fn an_agent_waits_for_its_store_and_ends_for_what_will_never_work() {
+    let dir = tempfile::tempdir().unwrap();
+    let away = free_address();
+    let (mut process, web) = agent(&format!("redis://{away}"), dir.path());
+    until("the reason", || web.get("/readyz").text.contains(&away).then_some(()));
+    until("a warning", || process.stderr().contains("keeps trying").then_some(()));
+    assert!(process.is_running());
+    for (url, words) in [("file:///tmp", "tenure node"), ("mysql://db", "does not name a store")] {
+        let mut agent = program();
+        let ended = agent.args(["agent", "--http=127.0.0.1:0", "--url", url]).output().unwrap();
+        let said = String::from_utf8_lossy(&ended.stderr);
+        assert!(!ended.status.success() && said.contains(words), "{url}: {said}");
+    }
+}
