@@ -41,7 +41,8 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// A member, and the connection to it.
 struct Member {
     name: String,
-    endpoint: Endpoint,
+    /// None for the application's channel, which connects anew by itself.
+    endpoint: Option<Endpoint>,
     channel: Mutex<Channel>,
 }
 
@@ -83,11 +84,19 @@ impl Client {
     ///
     /// # Errors
     /// When the files for TLS cannot be used.
-    pub(crate) fn new(target: &Target, limit: Duration) -> Result<Self, ConnectError> {
+    pub(crate) fn new(
+        target: &Target,
+        given: Option<&Channel>,
+        limit: Duration,
+    ) -> Result<Self, ConnectError> {
         // Time for every member once, and for the first one again.
         let attempt = limit / u32::try_from(target.members.len() + 1).unwrap_or(u32::MAX);
         let tls = target.tls.as_ref().map(|tls| settings(tls, target)).transpose()?;
         let member = |name: &String| {
+            if let Some(channel) = given {
+                let channel = Mutex::new(channel.clone());
+                return Ok(Member { name: name.clone(), endpoint: None, channel });
+            }
             let bad = |error: tonic::transport::Error| ConnectError::Url {
                 what: name.clone(),
                 why: told(&error),
@@ -103,7 +112,7 @@ impl Client {
                 endpoint = endpoint.tls_config(tls.clone()).map_err(bad)?;
             }
             let channel = Mutex::new(endpoint.connect_lazy());
-            Ok(Member { name: name.clone(), endpoint, channel })
+            Ok(Member { name: name.clone(), endpoint: Some(endpoint), channel })
         };
         Ok(Self {
             members: target.members.iter().map(member).collect::<Result<_, _>>()?,
@@ -123,7 +132,9 @@ impl Client {
     /// The member whose number this is does not answer: the next call goes to another one.
     pub(crate) fn leave(&self, at: usize) {
         let member = &self.members[at];
-        *lock(&member.channel) = member.endpoint.connect_lazy();
+        if let Some(endpoint) = &member.endpoint {
+            *lock(&member.channel) = endpoint.connect_lazy();
+        }
         let next = (at + 1) % self.members.len();
         // Another call that has noticed has moved on already.
         let _ = self.current.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);

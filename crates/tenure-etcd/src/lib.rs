@@ -21,6 +21,8 @@ use tenure_core::{
     backend::{Backend, Capabilities, Connect, ConnectError, Guarantee, StoreError, distrust},
 };
 
+pub use tonic::transport::Channel;
+
 use client::{Client, Failure};
 use keys::{Keys, lease_of};
 use store::{Etcd, StoreState};
@@ -40,12 +42,31 @@ const EXPIRY_DELAY: Duration = Duration::from_secs(1);
 /// [`ConnectError`], with what to do about it: a URL that cannot be used, nobody there, a wrong
 /// password, a missing permission, something else than etcd.
 pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
+    open(connect, None).await
+}
+
+/// The same through a channel that knows the members and the certificates. Of the URL only the login and
+/// the settings count; its host names the store in messages.
+///
+/// # Errors
+/// As [`connect`].
+pub async fn connect_by(
+    channel: Channel,
+    connect: &Connect,
+) -> Result<Arc<dyn Backend>, ConnectError> {
+    open(connect, Some(channel)).await
+}
+
+async fn open(
+    connect: &Connect,
+    channel: Option<Channel>,
+) -> Result<Arc<dyn Backend>, ConnectError> {
     let target = Target::parse(&connect.url)?;
     // A little less than what the caller waits, so that the reason is heard and not only that
     // there was no answer.
     let limit = connect.timeout.min(connect.ttl.get()) * 9 / 10;
-    let shared =
-        Arc::new(StoreState::new(Client::new(&target, limit)?, Keys::below(target.prefix.clone())));
+    let client = Client::new(&target, channel.as_ref(), limit)?;
+    let shared = Arc::new(StoreState::new(client, Keys::below(target.prefix.clone())));
     let begun = tokio::time::Instant::now();
     let shortest = loop {
         match probe(&shared, connect).await {

@@ -81,6 +81,16 @@ struct Lists {
     ports: Vec<u16>,
 }
 
+/// A file with certificates or a key. The URL of a pool of sqlx has `file: ` before its path, or the
+/// contents in its place.
+fn file(name: &str, value: &str) -> Result<PathBuf, UrlFault> {
+    if value.contains("-----BEGIN") {
+        return Err(UrlFault::Words(format!("{name}= takes the path of a file, not its contents")));
+    }
+    let path = value.strip_prefix("file:").and_then(|path| path.strip_prefix([' ', '+']));
+    Ok(PathBuf::from(path.unwrap_or(value)))
+}
+
 impl Address {
     /// Understands a URL. Its secrets are in no error.
     pub(crate) fn parse(url: &StoreUrl) -> Result<Self, ConnectError> {
@@ -116,17 +126,17 @@ impl Address {
                 // As Prisma says that a pooler is in between; what it says of its own pool is
                 // nobody else's business.
                 "pgbouncer" => address.listen = value != "true",
-                "connection_limit" | "pool_timeout" => {}
+                "connection_limit" | "pool_timeout" | "statement-cache-capacity" => {}
                 "sslmode" => ssl = Some(value),
                 "sslrootcert" => {
                     has_roots = true;
                     address.roots = match value.as_str() {
                         "system" => Roots::System,
-                        file => Roots::File(PathBuf::from(file)),
+                        _ => Roots::File(file(&name, &value)?),
                     };
                 }
-                "sslcert" => cert = Some(PathBuf::from(value)),
-                "sslkey" => key = Some(PathBuf::from(value)),
+                "sslcert" => cert = Some(file(&name, &value)?),
+                "sslkey" => key = Some(file(&name, &value)?),
                 "passfile" => address.passfile = Some(PathBuf::from(value)),
                 "host" => lists.hosts = value.split(',').map(str::to_owned).collect(),
                 "hostaddr" => lists.addresses = numbers(&name, &value)?,
@@ -410,6 +420,17 @@ mod tests {
         let roots = address("?sslmode=verify-ca&sslrootcert=/a%20b.pem").roots;
         assert_eq!(roots, Roots::File(PathBuf::from("/a b.pem")));
         assert!(why("postgres://u@h/d?sslcert=/c").contains("given together"));
+    }
+
+    #[test]
+    fn the_url_of_a_pool_of_sqlx_is_understood() {
+        let pool = "postgres://u:p%2F@db:5432/app?sslmode=verify-ca";
+        let address =
+            parsed(&format!("{pool}&sslrootcert=file%3A+%2Fca.crt&statement-cache-capacity=100"));
+        assert_eq!(address.roots, Roots::File(PathBuf::from("/ca.crt")));
+        assert_eq!(address.config.get_password(), Some(&b"p/"[..]));
+        let why = why(&format!("{pool}&sslcert=c&sslkey=-----BEGIN+PRIVATE+KEY-----secret"));
+        assert!(why.contains("path of a file") && !why.contains("secret"), "{why}");
     }
 
     #[test]

@@ -63,11 +63,12 @@ impl Dialer {
     /// Reads the certificates.
     pub(crate) fn new(
         location: Location,
+        client: Option<Client>,
         keys: Keys,
         scripts: Scripts,
         patience: Duration,
     ) -> Result<Self, Trouble> {
-        let door = Arc::new(Door::new(location.tls.as_ref(), patience)?);
+        let door = Arc::new(Door::new(location.tls.as_ref(), client, patience)?);
         let sentinels = match &location.deployment {
             Deployment::Server(_) => None,
             Deployment::Sentinels { at, name } => {

@@ -17,6 +17,8 @@ use crate::{
 /// The way in, to servers and to sentinels.
 pub(crate) struct Door {
     tls: Option<TlsCertificates>,
+    /// The application's client, which knows all that.
+    given: Option<Client>,
     patience: Duration,
 }
 
@@ -35,8 +37,12 @@ fn read(path: &Path, what: Pem) -> Result<Vec<u8>, Trouble> {
 
 impl Door {
     /// Reads the files. No answer is waited for longer than `patience`.
-    pub(crate) fn new(tls: Option<&Files>, patience: Duration) -> Result<Self, Trouble> {
-        let Some(files) = tls else { return Ok(Self { tls: None, patience }) };
+    pub(crate) fn new(
+        tls: Option<&Files>,
+        given: Option<Client>,
+        patience: Duration,
+    ) -> Result<Self, Trouble> {
+        let Some(files) = tls else { return Ok(Self { tls: None, given, patience }) };
         let ca = files.ca.as_deref().map(|path| read(path, Pem::Certificates)).transpose()?;
         let client_tls = match &files.identity {
             None => None,
@@ -48,7 +54,7 @@ impl Door {
         // Only the first call in a process has an effect; an application that chose another
         // provider keeps it.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        Ok(Self { tls: Some(TlsCertificates { client_tls, root_cert: ca }), patience })
+        Ok(Self { tls: Some(TlsCertificates { client_tls, root_cert: ca }), given, patience })
     }
 
     fn client(
@@ -57,6 +63,9 @@ impl Door {
         login: Option<&Login>,
         database: i64,
     ) -> Result<Client, RedisError> {
+        if let Some(client) = &self.given {
+            return Ok(client.clone());
+        }
         let mut settings = RedisConnectionInfo::default().set_db(database);
         if let Some(Login { user, password, .. }) = login {
             if let Some(user) = user {

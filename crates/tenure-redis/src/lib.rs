@@ -20,13 +20,15 @@ mod trouble;
 
 use std::sync::{Arc, Mutex};
 
+pub use redis::Client;
+use redis::ConnectionAddr;
 use tenure_core::backend::{Backend, Connect, ConnectError};
 
 use dial::Dialer;
 use hints::Hints;
 use keys::Keys;
 use link::Link;
-use location::Location;
+use location::{Address, Deployment, Location};
 use scripts::Scripts;
 use store::{Memory, Store};
 
@@ -44,7 +46,36 @@ const SHORTEST_PATIENCE: core::time::Duration = core::time::Duration::from_milli
 /// [`ConnectError`], with what to do about it: the URL is wrong, nobody answers, or the server
 /// cannot hold leases.
 pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
-    let location = Location::parse(&connect.url)?;
+    open(connect, Location::parse(&connect.url)?, None).await
+}
+
+/// The same with a client that knows the server, the database, the login and the certificates. Of the
+/// URL only the settings count.
+///
+/// # Errors
+/// As [`connect`].
+pub async fn connect_by(
+    client: Client,
+    connect: &Connect,
+) -> Result<Arc<dyn Backend>, ConnectError> {
+    let info = client.get_connection_info();
+    let (host, port) = match info.addr() {
+        ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => {
+            (host.clone(), *port)
+        }
+        socket => (socket.to_string(), 0),
+    };
+    let (deployment, database) =
+        (Deployment::Server(Address { host, port }), info.redis_settings().db());
+    open(connect, Location { deployment, database, ..Location::parse(&connect.url)? }, Some(client))
+        .await
+}
+
+async fn open(
+    connect: &Connect,
+    location: Location,
+    client: Option<Client>,
+) -> Result<Arc<dyn Backend>, ConnectError> {
     let store = location.deployment.to_string();
     let (ttl, longest) = (connect.ttl.get(), location.longest);
     if ttl > longest && !connect.only_looks {
@@ -61,7 +92,7 @@ pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError
     // An answer that comes later than this is of no use to a lease.
     let patience = (connect.timeout.min(connect.ttl.get()) * 3 / 4).max(SHORTEST_PATIENCE);
     let deployment = location.deployment.clone();
-    let dialer = Dialer::new(location, keys.clone(), scripts.clone(), patience);
+    let dialer = Dialer::new(location, client, keys.clone(), scripts.clone(), patience);
     let linked = match dialer {
         Ok(dialer) => Link::new(dialer).await,
         Err(trouble) => Err(trouble),

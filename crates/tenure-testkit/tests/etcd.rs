@@ -71,6 +71,25 @@ async fn refused(url: &str) -> String {
 }
 
 #[tokio::test]
+async fn the_applications_channel_leads_to_the_same_election_also_after_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut etcd = start(dir.path(), 1);
+    let channel = tenure_etcd::Channel::from_shared(format!("http://127.0.0.1:{}", etcd.port()));
+    let own =
+        Elector::builder().connect_etcd(channel.unwrap().connect_lazy(), "etcd://own?prefix=p/");
+    let own = own.await.unwrap();
+    for election in ["before", "after"] {
+        let mut campaign = own.campaign(election, "c").start().unwrap();
+        let leadership = tokio::time::timeout(PATIENCE, campaign.elected()).await.unwrap().unwrap();
+        let other = Elector::connect(&format!("{}?prefix=p/", etcd.url())).await.unwrap();
+        let seen = other.leader(election).await.unwrap();
+        assert_eq!(seen.view.leader().map(|leader| leader.token), Some(leadership.token()));
+        etcd.kill(0);
+        etcd.restart(0).unwrap();
+    }
+}
+
+#[tokio::test]
 async fn one_member_conforms() {
     let dir = tempfile::tempdir().unwrap();
     let etcd = start(dir.path(), 1);

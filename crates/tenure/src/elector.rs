@@ -1,6 +1,10 @@
 //! Where a process begins: one elector, one session, any number of campaigns.
 
 mod builder;
+#[cfg(has = "etcd")]
+mod by_etcd;
+#[cfg(has = "redis")]
+mod by_redis;
 #[cfg(has = "client")]
 mod clusters;
 #[cfg(has = "quorum")]

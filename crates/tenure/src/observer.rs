@@ -217,7 +217,7 @@ mod tests {
             timeout: second,
             only_looks: false,
         };
-        let opened = crate::stores::connect(&connect).await.unwrap();
+        let opened = crate::stores::connect(&connect, None).await.unwrap();
         let reached = Destination::Store(opened.backend, None, watch::channel(None).1);
         let (orders, mut ordered) = unbounded_channel();
         let validity = Validity::new(connect.ttl, watch::channel(second).1);

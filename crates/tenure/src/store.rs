@@ -10,12 +10,19 @@
 //!   [revisions](Holding::revision) are one count: a grant's revision is its token, and the end of
 //!   that tenure has a number between it and the next token.
 //!
-//! This is also the way to use a client or a pool that your program has already.
 //! `examples/own_store.rs` holds elections in one table of PostgreSQL through the application's own
 //! client, with five statements.
 //!
-//! The stores behind URLs make their own connections on purpose: a renewal never waits behind the
-//! application's queries there, nor for its runtime.
+//! # A client that your program has already
+//!
+//! | you have | give the builder |
+//! |---|---|
+//! | a `redis::Client` | `connect_redis(client, "")` |
+//! | a channel of `tonic` to etcd | `connect_etcd(channel, "etcd://etcd")` |
+//! | a `PgPool` of sqlx | `connect(pool.connect_options().to_url_lossy().as_str())` |
+//!
+//! At PostgreSQL the elector makes two connections of its own on purpose: a renewal must not wait for a
+//! pool that slow queries have emptied.
 
 pub use tenure_core::{
     Incarnation, SessionId,

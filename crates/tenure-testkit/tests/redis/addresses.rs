@@ -73,3 +73,31 @@ async fn sentinels_with_a_password() {
         assert!(!refused.to_string().contains("other"), "{refused}");
     }
 }
+
+#[tokio::test]
+async fn the_applications_client_leads_to_the_election_that_its_url_names() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let socket = dir.path().join("redis.sock").display().to_string();
+    let options = [&FLEETING[..], &["requirepass", "Qxv", "unixsocket", &socket]].concat();
+    let redis = Redis::start(dir.path(), &options).expect("Redis");
+    let url = format!("redis://:Qxv@127.0.0.1:{}/3", redis.port());
+    let by = |url: &str, settings: &'static str| {
+        let client = tenure_redis::Client::open(url).expect("a client");
+        Elector::builder().ttl(TTL * 4).connect_redis(client, settings)
+    };
+    let settings = "prefix=own&longest=4s";
+    let other = Elector::connect(&format!("{url}?prefix=own")).await.expect("an observer");
+    for url in [url.clone(), format!("redis+unix://{socket}?db=3&pass=Qxv")] {
+        let elector = by(&url, settings).await.expect("an elector");
+        let mut campaign = elector.campaign("e", "c").start().expect("a campaign");
+        let elected = tokio::time::timeout(PATIENCE, campaign.elected()).await;
+        let leadership = elected.expect("in time").expect("a grant");
+        let seen = other.leader("e").await.expect("an answer");
+        assert_eq!(seen.view.leader().map(|leader| leader.token), Some(leadership.token()));
+    }
+    by(&url, "").await.expect("no settings");
+    for (url, settings) in [(url.replace("Qxv", "Qxw"), ""), (url, "require=one-holder")] {
+        let refused = by(&url, settings).await.expect_err("a refusal").to_string();
+        assert!(!refused.contains("Qx"), "{refused}");
+    }
+}

@@ -250,7 +250,11 @@ impl ElectorBuilder {
         self.start_at_store(StoreUrl::from("own://"), Some(own)).await
     }
 
-    async fn start_at_store(self, url: StoreUrl, own: Option<Opener>) -> Result<Elector, Error> {
+    pub(super) async fn start_at_store(
+        self,
+        url: StoreUrl,
+        own: Option<Opener>,
+    ) -> Result<Elector, Error> {
         let process = system::draw_incarnation().map_err(Error::Thread)?;
         let lease = range(self.ttl.as_ref().unwrap_or(&usual_at(&url)))?;
         let (ttl, timeout, only_looks) = (lease.longest(), self.timeout, self.only_looks);

@@ -164,10 +164,7 @@ async fn reached(
             Ok(through(Client::local_or(end, others, &options)?, ttl, drift))
         }
         Reach::Store { connect, own, local_proof } => {
-            let OpenStore { backend, locks, memory } = match own {
-                Some(own) => own.open(connect.clone()).await?,
-                None => stores::connect(&connect).await?,
-            };
+            let OpenStore { backend, locks, memory } = stores::connect(&connect, own).await?;
             let capabilities = backend.capabilities();
             if !ttl.is_fixed() {
                 return Err(Error::FixedTtl { store: capabilities.store.clone() });

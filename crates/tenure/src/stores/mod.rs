@@ -33,12 +33,6 @@ type Opening = Pin<Box<dyn Future<Output = Result<Arc<dyn Backend>, ConnectError
 /// Connects to a store of the application's own.
 pub(crate) struct Opener(pub(crate) Box<dyn FnOnce(Connect) -> Opening + Send>);
 
-impl Opener {
-    pub(crate) async fn open(self, connect: Connect) -> Result<OpenStore, ConnectError> {
-        self.0(connect).await.map(OpenStore::from)
-    }
-}
-
 impl fmt::Debug for Opener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Opener").finish_non_exhaustive()
@@ -47,16 +41,20 @@ impl fmt::Debug for Opener {
 
 /// Connects to the store that a URL names, and checks what the user demands of it. An elector that
 /// only looks makes nothing there.
-pub(crate) async fn connect(connect: &Connect) -> Result<OpenStore, ConnectError> {
+pub(crate) async fn connect(
+    connect: &Connect,
+    own: Option<Opener>,
+) -> Result<OpenStore, ConnectError> {
     connect.url.check()?;
     let (url, required) = connect.url.without("require");
     let connect = Connect { url, ..connect.clone() };
-    let opened = match connect.url.scheme() {
-        "file" => {
+    let opened = match (own, connect.url.scheme()) {
+        (Some(Opener(open)), _) => open(connect.clone()).await?.into(),
+        (_, "file") => {
             let (backend, locks) = file::connect(&connect, connect.only_looks)?;
             OpenStore { locks: Some(locks), ..backend.into() }
         }
-        "mem" => {
+        (_, "mem") => {
             let (backend, memory) = mem::connect(&connect)?;
             OpenStore { memory: Some(memory), ..backend.into() }
         }
