@@ -1,7 +1,7 @@
 //! What the packages for other languages ask of a port: see `internals/clients.md`.
 
 use std::{
-    io::{BufRead, BufReader, Read},
+    io::{BufRead, BufReader, Read, Write},
     net::TcpStream,
     process::Command,
     sync::Arc,
@@ -133,6 +133,26 @@ fn only_the_process_that_holds_the_connection_is_watched_and_may_be_busy() {
     }
     for wrong in ["hang_ms=1", "resumable=true", "checks=true&resume=1", "slot=", "wait_ms=-1"] {
         assert_eq!(Client::attempt(&web, "x", wrong).err().unwrap(), "bad_request", "{wrong}");
+    }
+}
+
+/// Regression: the port answered before the body had come, and closed the connection without saying so.
+#[test]
+fn a_body_that_comes_after_its_head_costs_no_connection() {
+    let cluster = cluster(1);
+    let web = Web::of(&cluster, "n1");
+    let _client = Client::contend(&web, "a", LONG);
+    let mut connection = BufReader::new(TcpStream::connect(&web.0).unwrap());
+    let check = format!("POST {PATH}/a/check");
+    for request in [&check, &format!("DELETE {PATH}/b"), "GET /v1", &check] {
+        let head =
+            "HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\nContent-Length: 2";
+        connection.get_mut().write_all(format!("{request} {head}\r\n\r\n").as_bytes()).unwrap();
+        // The port has one thread: it has seen the head when it answers this.
+        web.get("/v1").ok();
+        connection.get_mut().write_all(b"{}").unwrap();
+        let mut lines = connection.by_ref().lines().map(Result::unwrap);
+        assert!(lines.any(|line| line.starts_with('{')), "{request}");
     }
 }
 

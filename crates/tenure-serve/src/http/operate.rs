@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use http_body_util::{BodyExt, Limited};
-use hyper::body::Incoming;
+use hyper::body::{Bytes, Incoming};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tenure_core::{
@@ -38,19 +38,20 @@ pub(super) struct Node {
     to: Option<NodeName>,
 }
 
-/// Reads a request in full.
-pub(super) async fn read<T: Default + for<'a> Deserialize<'a>>(
-    body: Incoming,
-) -> Result<T, Problem> {
-    let next = "send one JSON object, {} at least";
-    let all = tokio::time::timeout(PATIENCE, Limited::new(body, LONGEST).collect()).await;
-    let bytes = match all {
-        Ok(Ok(all)) => all.to_bytes(),
-        Ok(Err(error)) => return Err(Problem::bad("the request cannot be read", error, next)),
-        Err(_) => {
-            return Err(Problem::bad("the request is not complete", "it took too long", next));
-        }
-    };
+const ONE_OBJECT: &str = "send one JSON object, {} at least";
+
+/// Reads the body of a request. One that is left unread costs its connection.
+pub(super) async fn body(body: Incoming) -> Result<Bytes, Problem> {
+    match tokio::time::timeout(PATIENCE, Limited::new(body, LONGEST).collect()).await {
+        Ok(Ok(all)) => Ok(all.to_bytes()),
+        Ok(Err(error)) => Err(Problem::bad("the request cannot be read", error, ONE_OBJECT)),
+        Err(_) => Err(Problem::bad("the request is not complete", "it took too long", ONE_OBJECT)),
+    }
+}
+
+/// Understands the body of a request.
+pub(super) fn read<T: Default + for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, Problem> {
+    let next = ONE_OBJECT;
     if bytes.trim_ascii().is_empty() {
         return Ok(T::default());
     }
@@ -58,7 +59,7 @@ pub(super) async fn read<T: Default + for<'a> Deserialize<'a>>(
     if !bytes.trim_ascii().starts_with(b"{") {
         return Err(Problem::bad("the request cannot be understood", "it is no JSON object", next));
     }
-    let read = serde_json::from_slice(&bytes);
+    let read = serde_json::from_slice(bytes);
     read.map_err(|error| Problem::bad("the request cannot be understood", error, next))
 }
 

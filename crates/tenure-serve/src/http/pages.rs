@@ -176,6 +176,7 @@ async fn respond(
 ) -> Answer {
     let (head, body) = request.into_parts();
     guard::check(&head, &caller, door.token.as_ref())?;
+    let body = operate::body(body).await?;
     let asked = Target::of(&head.uri)?;
     let pieces: Vec<_> = asked.path.iter().map(String::as_str).collect();
     let last = head.headers.get("last-event-id").and_then(|last| last.to_str().ok());
@@ -234,11 +235,11 @@ async fn respond(
         }
         (&Method::POST, ["v1", "elections", name, word]) => {
             let election = parse("election", name)?;
-            let told = operate::read(body).await?;
+            let told = operate::read(&body)?;
             Ok(data(&operate::election(&state, election, word, told).await?))
         }
         (&Method::POST, ["v1", "cluster", "transfer"]) => {
-            let node = operate::read(body).await?;
+            let node = operate::read(&body)?;
             Ok(data(&operate::quorum(&state, node).await?))
         }
         (&Method::PUT, ["v1", "elections", name, "candidates", id]) => {
