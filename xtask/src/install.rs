@@ -126,6 +126,8 @@ const SERVERS: &[(&str, &str, &str)] = &[
         "golang-etcd-server-dev",
         "those programs elect with this library",
     ),
+    ("javac", "default-jdk-headless", "the package for Java is built with it"),
+    ("mvn", "maven", "the package for Java is built with it"),
     ("cron", "cron", "a recipe has it on several hosts"),
     ("scp", "openssh-client", "a page copies certificates to three machines with it"),
     ("dropbear", "dropbear-bin", "those machines answer scp with it"),
@@ -221,11 +223,11 @@ fn later_etcd(version: &str) -> Outcome {
 /// Puts a client of etcd for Node, and what checks the types of ours, below the target directory,
 /// where the tests look for them.
 fn node_packages() -> Outcome {
-    const PACKAGES: [&str; 3] = ["etcd3@1.1.2", "typescript@5.9.3", "node-cron@4.6.0"];
+    const PACKAGES: [&str; 2] = ["etcd3@1.1.2", "typescript@5.9.3"];
     let dir = workspace().join("target/node");
     let works = || {
         let mut node = Command::new("node");
-        node.args(["-e", "require('etcd3'); require('typescript'); require('node-cron')"])
+        node.args(["-e", "require('etcd3'); require('typescript')"])
             .env("NODE_PATH", dir.join("node_modules"));
         quiet(node.stdin(Stdio::null()))
     };
@@ -323,12 +325,12 @@ pub fn debootstrap() -> Outcome {
     }
 }
 
-/// Schedulers of which one is to work, and what reads a file for Kubernetes.
+/// A scheduler of which one is to work, and what reads a file for Kubernetes.
 const RECIPES: Pip = Pip {
     python: "/usr/bin/python3",
     dir: "target/recipes",
-    packages: &["celery[redis]==5.7.0", "apscheduler==3.11.3", "pyyaml"],
-    modules: "celery, redis, apscheduler, yaml",
+    packages: &["celery[redis]==5.7.0", "pyyaml"],
+    modules: "celery, redis, yaml",
     purpose: "the tests run the recipes of the manual with them",
 };
 

@@ -6,7 +6,7 @@
 use std::fs;
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus, Output};
+use std::process::{Command, ExitStatus, Output, Stdio};
 use std::thread;
 use std::time::Instant;
 
@@ -35,7 +35,17 @@ pub(crate) struct TestArgs {
 /// tests of the binary's package.
 const QUICK: &str = "not (package(tenure-cli) and kind(test)) and not package(tenure-testkit)";
 
-/// One step: its name, and either a call of cargo or the tidy rules.
+/// The packages for other languages: each has its own linters and tests, and all play the shared cases.
+const PACKAGES: [(&str, &str); 6] = [
+    ("Python", "clients/python/check"),
+    ("TypeScript", "clients/typescript/check"),
+    ("Go", "clients/go/check"),
+    ("Java", "clients/java/check"),
+    ("the program as a package", "clients/program/check"),
+    ("shared cases", "clients/cases/check"),
+];
+
+/// One step: its name, and what it does.
 struct Step {
     name: &'static str,
     alone: String,
@@ -47,6 +57,8 @@ enum Work {
         args: Vec<String>,
         env: Option<(&'static str, &'static str)>,
     },
+    /// A script of the repository, which is told where the program under test is.
+    Script(&'static str),
     /// Builds all tests, and writes to this file where they are.
     Build {
         args: Vec<String>,
@@ -61,6 +73,8 @@ struct Plan {
     tests: Step,
     /// Beside the tests.
     beside: Vec<Step>,
+    /// After the tests, with the program that was built for them.
+    last: Vec<Step>,
 }
 
 /// Runs the steps. The first failure ends the run unless told otherwise; what runs at the same time
@@ -77,7 +91,7 @@ pub(crate) fn run(args: &TestArgs) -> Outcome {
     let not_done = install::workspace().join("target/tmp/not-done");
     let _ = fs::remove_dir_all(&not_done);
     let plan = plan(args);
-    let count = plan.first.len() + plan.beside.len() + 1;
+    let count = plan.first.len() + plan.beside.len() + plan.last.len() + 1;
     let mut failed: Vec<&Step> = Vec::new();
     for step in &plan.first {
         if (failed.is_empty() || args.keep_going) && !step.run() {
@@ -105,6 +119,11 @@ pub(crate) fn run(args: &TestArgs) -> Outcome {
                 failed.push(step);
             }
         });
+    }
+    for step in &plan.last {
+        if (failed.is_empty() || args.keep_going) && !step.run() {
+            failed.push(step);
+        }
     }
     let missing = tests_not_done(&not_done);
     if !missing.is_empty() {
@@ -162,7 +181,13 @@ fn plan(args: &TestArgs) -> Plan {
     let list = list.display().to_string();
     tests.splice(2..5, ["--binaries-metadata", &list]);
     let tests = Step { alone, ..cargo("tests", None, &tests) };
-    Plan { first, tests, beside }
+    let last = PACKAGES.iter().filter(|_| !args.quick).map(|(name, path)| script(name, path));
+    Plan { first, tests, beside, last: last.collect() }
+}
+
+fn script(name: &'static str, path: &'static str) -> Step {
+    let alone = format!("TENURE_PROGRAM=$PWD/target/debug/tenure {path}");
+    Step { name, alone, work: Work::Script(path) }
 }
 
 fn build(jobs: &str, list: &Path) -> Step {
@@ -207,6 +232,11 @@ impl Step {
         let verdict = match &self.work {
             Work::Tidy => tidy::check(),
             Work::Cargo { args, env } => status(command(args).envs(*env)),
+            Work::Script(path) => {
+                let mut script = Command::new(install::workspace().join(path));
+                script.env("TENURE_PROGRAM", install::target().join("debug/tenure"));
+                status(script.stdin(Stdio::null()))
+            }
             Work::Build { args, list } => {
                 let dir = list.parent().map_or(Ok(()), fs::create_dir_all);
                 let file = dir.and_then(|()| fs::File::create(list));
@@ -268,5 +298,5 @@ fn status(command: &mut Command) -> Result<(), String> {
 }
 
 fn ended(status: ExitStatus) -> Result<(), String> {
-    if status.success() { Ok(()) } else { Err(format!("cargo ended with {status}")) }
+    if status.success() { Ok(()) } else { Err(format!("it ended with {status}")) }
 }

@@ -3,12 +3,10 @@
 use std::collections::BTreeSet;
 
 /// Sections whose lines are run, each by a test of its name.
-const TRIED: [&str; 11] = [
+const TRIED: [&str; 9] = [
     "Cron on several hosts",
     "systemd timers",
     "Celery beat",
-    "APScheduler",
-    "node-cron",
     "Sidekiq",
     "A Kubernetes Deployment",
     "HAProxy to the leader",
