@@ -5,7 +5,8 @@
 
 use std::env;
 
-const FEATURES: [&str; 6] = ["client", "quorum", "etcd", "postgres", "redis", "zookeeper"];
+const FEATURES: [&str; 7] =
+    ["client", "quorum", "etcd", "kubernetes", "postgres", "redis", "zookeeper"];
 /// With this variable, Linux builds and tests the code for other systems.
 const PORTABLE: &str = "TENURE_BUILD_PORTABLE";
 

@@ -1,5 +1,7 @@
 //! Fetches what a bare Debian machine lacks, and says so.
 
+mod kubernetes;
+
 use std::env;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -132,6 +134,7 @@ const SERVERS: &[(&str, &str, &str)] = &[
     ("scp", "openssh-client", "a page copies certificates to three machines with it"),
     ("dropbear", "dropbear-bin", "those machines answer scp with it"),
     ("/usr/lib/sftp-server", "openssh-sftp-server", "dropbear receives files with it"),
+    ("tinyproxy", "tinyproxy-bin", "the tests reach Kubernetes through it"),
     ("sidekiq", "ruby-sidekiq", "a recipe gives it its jobs"),
 ];
 
@@ -149,7 +152,9 @@ pub fn servers() -> Outcome {
     PATRONI.install()?;
     RECIPES.install()?;
     node_packages()?;
-    go_program()
+    go_program()?;
+    kubernetes::api_server()?;
+    kubernetes::client_go()
 }
 
 /// Builds the client of etcd in Go, below the target directory, where the tests look for it.
@@ -508,6 +513,7 @@ mod tests {
     fn servers_go_where_the_tests_look_for_them() {
         let looks = include_str!("../../crates/tenure-testkit/src/servers/others.rs");
         assert!(looks.contains(&format!("\"../../{}\"", OTHERS.dir)));
+        assert!(looks.contains(&format!("\"kubernetes-{}/bin/", kubernetes::VERSION)));
         for version in ETCD {
             assert!(looks.contains(&format!("\"{version}\"")), "{version}");
             assert!(etcd(version).starts_with(workspace().join(OTHERS.dir)));

@@ -203,7 +203,8 @@ fn build(jobs: &str, list: &Path) -> Step {
 /// so what a mix lacks is lacking with one of its features alone, and what clashes in it clashes
 /// when all are on. This package comes along, as its `Cargo.toml` saves each mix its own macros.
 fn mixes(jobs: &str) -> Vec<Step> {
-    let mixes = ["", "client", "tls", "quorum", "redis", "etcd", "zookeeper", "postgres"];
+    let mixes =
+        ["", "client", "tls", "quorum", "redis", "etcd", "zookeeper", "postgres", "kubernetes"];
     let check = |mix: &str, env| {
         let features = format!("--features={mix}");
         let packages = ["check", "-q", "-p", "tenure", "-p", "xtask"];

@@ -20,5 +20,6 @@ pub mod place;
 pub mod process;
 pub mod realtime;
 pub mod runtime;
+pub mod service;
 pub mod store;
 pub mod web;

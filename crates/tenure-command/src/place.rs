@@ -34,8 +34,18 @@ use crate::{
 const BRIEFLY: Duration = Duration::from_secs(1);
 
 /// How the URLs of stores begin. Those with http:// do not count: a page may have a lock of its own.
-const STORES: [&str; 8] =
-    ["tenure", "file", "redis", "valkey", "postgres", "etcd", "zk", "zookeeper"];
+const STORES: [&str; 10] = [
+    "tenure",
+    "file",
+    "redis",
+    "valkey",
+    "postgres",
+    "etcd",
+    "zk",
+    "zookeeper",
+    "k8s",
+    "kubernetes",
+];
 
 /// Where an election is.
 #[derive(Debug, Clone)]

@@ -39,6 +39,11 @@ pub fn recovers_in(url: &StoreUrl) -> Option<Duration> {
     is_zookeeper(url).then(|| Duration::from_millis(if is_ensemble { 3500 } else { 1000 }))
 }
 
+/// Whether the URL names Leases of Kubernetes.
+pub fn is_kubernetes(url: &StoreUrl) -> bool {
+    is_any(url, &["k8s", "kubernetes"])
+}
+
 fn is_redis(url: &StoreUrl) -> bool {
     is_any(url, &["redis", "valkey", "unix"])
 }
@@ -60,6 +65,9 @@ pub fn rests(url: &StoreUrl) -> Option<&'static str> {
             "Redis elects no leader for longest= (10s by default) after its start, a flush, a \
              promotion or its first use",
         );
+    }
+    if is_kubernetes(url) {
+        return Some("a Lease that was abandoned or deleted is waited out for its whole ttl");
     }
     is_any(url, &["postgres"])
         .then_some("PostgreSQL elects no leader for the longest ttl after a failover")

@@ -38,6 +38,9 @@ impl Ttl {
     /// The lease of a job when nobody chooses one. Its store may be silent for ten seconds; a lost host
     /// is replaced within twenty.
     pub const OF_JOBS: Self = Self(15_000);
+    /// The lease of a service on Kubernetes when nobody chooses one. It outlasts a restart of the API
+    /// server, and with [`SLACK`](crate::backend::judge::SLACK) it is what client-go's users mostly have.
+    pub const ON_KUBERNETES: Self = Self(14_000);
 
     /// Checks and keeps a lease length; parts of a millisecond are dropped.
     ///

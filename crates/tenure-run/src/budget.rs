@@ -107,6 +107,11 @@ impl Defaults {
         Self { recovery, ..self }
     }
 
+    /// The same where no lease should be shorter than this.
+    pub(crate) fn at_least(self, shortest: Ttl) -> Self {
+        Self { ttl: self.ttl.max(shortest), longest: self.longest.max(shortest.get()), ..self }
+    }
+
     /// The same where no lease may be longer than this.
     pub(crate) fn at_most(self, longest: Ttl) -> Self {
         Self { ttl: self.ttl.min(longest), longest: self.longest.min(longest.get()), ..self }

@@ -3,7 +3,7 @@
 use std::{ffi::OsString, path::PathBuf, time::Duration};
 
 use clap::{Args, ValueEnum};
-use tenure_command::{args, web::HttpArgs};
+use tenure_command::{args, service::ServiceArgs, web::HttpArgs};
 use tenure_core::{CandidateId, Value};
 
 use crate::{
@@ -100,6 +100,8 @@ pub(crate) struct CandidateArgs {
     /// Run again although the slot is taken, for example after a failure; the slot stays taken
     #[arg(long)]
     pub(crate) again: bool,
+    #[command(flatten)]
+    pub(crate) service: ServiceArgs,
 }
 
 /// What comes after.

@@ -7,6 +7,7 @@ use tenure_command::{
     global::Global,
     place::{self, files},
     realtime::{self, ThreadHook},
+    service,
 };
 use tenure_core::{
     ElectionName,
@@ -59,6 +60,7 @@ impl Settings {
         global: &Global,
     ) -> Result<Self, Refusal> {
         let failed = |failure: Failure| (super::machine::FAILED, failure);
+        let global = &options.who.service.within(global).map_err(failed)?;
         let time = &mut options.time;
         // With a wait of zero it gives up as soon as somebody else is known to lead.
         time.no_wait |= time.wait.take_if(|wait| wait.is_zero()).is_some();
@@ -67,6 +69,9 @@ impl Settings {
         let usual = if once || options.is_lock { Defaults::JOB } else { Defaults::SERVICE };
         let longest = place::store_url(global).and_then(tenure_command::store::longest_lease);
         let usual = longest.map_or(usual, |longest| usual.at_most(longest));
+        let on_kubernetes =
+            place::store_url(global).is_some_and(tenure_command::store::is_kubernetes);
+        let usual = if on_kubernetes { usual.at_least(Ttl::ON_KUBERNETES) } else { usual };
         let slow = place::store_url(global).and_then(tenure_command::store::recovers_in);
         let usual = slow.map_or(usual, |recovery| usual.recovers_in(recovery));
         let suits = |budget: &Budget| address::suits(&options.address, budget);
@@ -107,6 +112,13 @@ impl Settings {
             return Err(failed(Failure::usage(
                 "an address cannot go with --slots or --partitions",
                 "several hosts would lead at once, and each would have the address",
+                "remove one of them",
+            )));
+        }
+        if several && global.url.as_ref().is_some_and(|url| service::without(url) != *url) {
+            return Err(failed(Failure::usage(
+                "a service cannot go with --slots or --partitions",
+                "several pods would lead at once, and a service follows one",
                 "remove one of them",
             )));
         }

@@ -12,7 +12,7 @@ use tenure_command::{
     node::{EtcdArgs, Timing, peer_here, refuse_open},
     place::{self, Place},
     realtime::ThreadHook,
-    store, web,
+    service, store, web,
 };
 use tenure_core::{
     NodeName, Zone,
@@ -201,7 +201,7 @@ impl Store {
             Self::Url(url, usual) if url.expose().starts_with("tenure") => {
                 web::reach(Place::Cluster(Cluster::parse(url, usual.clone()).ok()?))
             }
-            Self::Url(url, _) | Self::Files(url) => web::reach(Place::Store(url.clone())),
+            Self::Url(url, _) | Self::Files(url) => web::reach(Place::Store(service::without(url))),
         })
     }
 

@@ -95,7 +95,7 @@
 //! | `file:///var/lock/jobs` | the processes of one machine | |
 //! | `tenure://10.0.0.1:7001,10.0.0.2:7001` | all that reach these nodes of Tenure | `client` |
 //! | `tenure://...?certs=/etc/tenure/certs` | the same, with certificates | `tls` |
-//! | `postgres://...`, `redis://...`, `etcd://...`, `zk://...` | all that reach the server | `postgres`, `redis`, `etcd`, `zookeeper`; `stores` for all four |
+//! | `postgres://...`, `redis://...`, `etcd://...`, `zk://...`, `k8s://` | all that reach the server | `postgres`, `redis`, `etcd`, `zookeeper`, `kubernetes`; `stores` for all |
 //! | none: [a store of your own](store) | | |
 //!
 //! The default feature, `quorum`, is `tls` and [a node inside your process](quorum). To build less,

@@ -114,7 +114,7 @@ for name in sys.argv[1:]:
             judge.validate(part, version, strict=True)";
     let modules = install::kubernetes()?;
     println!("==> the files for Kubernetes, by its schemas");
-    let files = ["quorum.yaml", "worker.yaml", "recover.yaml"];
+    let files = ["quorum.yaml", "worker.yaml", "recover.yaml", "lease.yaml", "sidecar.yaml"];
     let files = files.map(|file| install::workspace().join("packaging/kubernetes").join(file));
     ran(Command::new("python3").env("PYTHONPATH", modules).args(["-c", JUDGE]).args(files))
 }

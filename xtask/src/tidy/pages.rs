@@ -6,7 +6,7 @@ use std::path::{Component, Path, PathBuf};
 /// The most words of README and `docs/` together, as `wc -w` counts them.
 const MOST_WORDS: usize = 18_000;
 /// The most pages of the same.
-const MOST_PAGES: usize = 25;
+const MOST_PAGES: usize = 26;
 /// Folders whose pages are named by their full path in code, messages and packages.
 const FOLDERS: [&str; 2] = ["docs/", "internals/"];
 

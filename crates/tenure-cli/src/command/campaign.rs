@@ -15,8 +15,11 @@ use tenure_command::{
     help::{asking, epilogue},
     name::random_id,
     output::{Output, json, time},
-    place, realtime,
+    place::{self, Place},
+    realtime,
+    service::{self, ServiceArgs},
     store::{self, failed},
+    web::{self, HttpArgs},
 };
 use tenure_core::{
     CandidateId, ElectionName, Token, Value,
@@ -27,6 +30,7 @@ use tenure_quorum::{
     clock,
     wire::{Question, Reply},
 };
+use tenure_serve::http::{Leads, Reach};
 
 use super::StopSignals;
 
@@ -73,7 +77,7 @@ pub(crate) struct CampaignArgs {
     #[arg(long, value_name = "N", default_value_t = 0, allow_negative_numbers = true)]
     priority: i32,
     /// Length of the lease. A range like 300ms..5s adapts to round trips and stalls [default:
-    /// 4800ms]
+    /// 4800ms; 14s on Kubernetes]
     #[arg(long, env = "TENURE_TTL", value_name = "DUR[..DUR]", value_parser = args::lease)]
     ttl: Option<TtlRange>,
     /// How much the clocks' rates may differ
@@ -85,6 +89,10 @@ pub(crate) struct CampaignArgs {
     /// What to do when this candidate loses leadership
     #[arg(long, value_enum, value_name = "WHAT", default_value_t = OnLost::Standby)]
     on_lost: OnLost,
+    #[command(flatten)]
+    service: ServiceArgs,
+    #[command(flatten)]
+    web: HttpArgs,
 }
 
 /// What to do when leadership is lost.
@@ -142,6 +150,7 @@ enum Sequel {
 
 /// Runs the command.
 pub(crate) async fn run(args: CampaignArgs, global: &Global, output: Output) -> Outcome {
+    let global = &args.service.within(global)?;
     let mut stop = StopSignals::listen()?;
     let id = match args.id.clone() {
         Some(id) => id,
@@ -152,18 +161,33 @@ pub(crate) async fn run(args: CampaignArgs, global: &Global, output: Output) -> 
         elector = elector.adaptive_ttl(args::bounds(lease));
     }
     let elector = realtime::elector(elector, realtime::wanted(args.realtime)?);
-    let elector = place::of_campaign(global)?.reach(elector);
+    let (place, leads) = (place::of_campaign(global)?, Leads::default());
+    let port = args.web.bind()?;
+    if port.is_open() {
+        let (reach, contends) = (reach(&place), vec![(args.election.clone(), id.to_string())]);
+        web::serve(port, web::Setup { reach, drift: args.drift, leads: leads.clone(), contends })?;
+    }
+    let elector = place.reach(elector);
     let elector = tokio::select! {
         elector = elector => elector?,
         _ = stop.name() => return Ok(Exit::Interrupted),
     };
+    leads.count_renewals(&elector);
     let queue = elector.capabilities().queue;
     let ttl = args.ttl.map_or_else(|| elector.ttl(), |lease| lease.first().get());
     let rests = place::store_url(global).and_then(store::rests);
-    let runner = Runner { args, id, output, queue, rests, ttl, refused: Cell::new(false) };
+    let runner = Runner { args, id, output, queue, rests, ttl, leads, refused: Cell::new(false) };
     let exit = runner.contend(&elector, &mut stop).await;
     elector.close();
     exit
+}
+
+/// How the port for HTTP gets to the same place.
+fn reach(place: &Place) -> Reach {
+    web::reach(match place {
+        Place::Store(url) => Place::Store(service::without(url)),
+        cluster => cluster.clone(),
+    })
 }
 
 struct Runner {
@@ -176,6 +200,8 @@ struct Runner {
     rests: Option<&'static str>,
     /// Length of the lease that it begins with.
     ttl: Duration,
+    /// What the port for HTTP asks whether this process leads.
+    leads: Leads,
     /// A refusal that lasts is told once.
     refused: Cell<bool>,
 }
@@ -268,6 +294,7 @@ impl Runner {
                 Err(error) => return self.refused(&error),
             };
             let token = leadership.token();
+            self.leads.add(self.id.as_str(), leadership.lead());
             self.tell(&Event::Elected { token })?;
             match self.hold(leadership, stop).await? {
                 None => {}

@@ -44,9 +44,12 @@ use super::certs;
     ]),
 ))]
 pub(crate) struct DoctorArgs {
-    /// Lease length to report on
-    #[arg(long, default_value = "4800ms", value_name = "DUR", value_parser = args::ttl)]
-    ttl: Ttl,
+    /// Lease length to report on [default: 4800ms; 14s on Kubernetes]
+    #[arg(long, value_name = "DUR", value_parser = args::ttl)]
+    ttl: Option<Ttl>,
+    /// Ask the store about this election, where your rights are limited to it
+    #[arg(long, value_name = "NAME", default_value = "tenure/doctor")]
+    election: tenure_core::ElectionName,
     /// Also measure how long a durable write takes in this data directory
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
@@ -103,7 +106,8 @@ impl Check {
 
 /// Runs the command.
 pub(crate) async fn run(args: &DoctorArgs, global: &Global, output: Output) -> Outcome {
-    let ttl = args.ttl;
+    let on_kubernetes = global.url.as_ref().is_some_and(tenure_command::store::is_kubernetes);
+    let ttl = args.ttl.unwrap_or(if on_kubernetes { Ttl::ON_KUBERNETES } else { Ttl::USUAL });
     if !output.json {
         output.talk("looking at this machine for a second ...");
     }
@@ -114,7 +118,7 @@ pub(crate) async fn run(args: &DoctorArgs, global: &Global, output: Output) -> O
     // A store that cannot be reached is the error that ends this; what was found before it is
     // shown all the same.
     let store = match global.url.clone().or_else(|| place::own_files(global)) {
-        Some(url) => Some(store::sheet(url.expose(), ttl, global).await),
+        Some(url) => Some(store::sheet(url.expose(), args.election.as_str(), ttl, global).await),
         None => None,
     };
     let (store, failed) = match store {

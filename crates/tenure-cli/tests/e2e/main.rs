@@ -29,6 +29,7 @@ mod founders;
 mod hand_over;
 mod hosts;
 mod interrupted;
+mod kubernetes;
 mod lab;
 mod latecomers;
 mod leader_death;

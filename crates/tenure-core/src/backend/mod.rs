@@ -1,5 +1,5 @@
 //! The port through which elections are held on stores that know only leases: Redis, etcd,
-//! ZooKeeper, PostgreSQL, a directory.
+//! ZooKeeper, PostgreSQL, Kubernetes, a directory.
 //!
 //! A store crate implements [`Backend`]: a handful of operations, each one round trip, each
 //! repeatable, none with a policy of its own. What to ask when, what an answer means, and what
@@ -9,6 +9,7 @@
 
 mod capabilities;
 mod hints;
+pub mod judge;
 mod pem;
 mod record;
 mod registrar;

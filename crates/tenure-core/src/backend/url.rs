@@ -11,19 +11,21 @@ use super::ConnectError;
 
 /// Names of settings that any store knows. Behind a question mark they are settings; anything else
 /// there may belong to a password.
-const SETTINGS: [&str; 39] = [
+const SETTINGS: [&str; 42] = [
     "application_name",
     "ca",
     "cert",
     "certs",
     "cluster",
     "connect_timeout",
+    "context",
     "db",
     "dbname",
     "gssencmode",
     "host",
     "hostaddr",
     "key",
+    "kubeconfig",
     "listen",
     "longest",
     "migrate",
@@ -38,6 +40,7 @@ const SETTINGS: [&str; 39] = [
     "sentinel_password",
     "sentinel_user",
     "sentinel_username",
+    "service",
     "ssl_ca_certs",
     "ssl_cert_reqs",
     "ssl_certfile",
@@ -54,7 +57,8 @@ const SETTINGS: [&str; 39] = [
 ];
 
 /// Those that say where in a store elections are kept, and are no secret.
-const PLACES: [&str; 6] = ["cluster", "db", "longest", "prefix", "schema", "table"];
+const PLACES: [&str; 8] =
+    ["cluster", "context", "db", "kubeconfig", "longest", "prefix", "schema", "table"];
 
 /// What to do when a URL cannot be read.
 const ENCODE: &str = "in user, password and settings write / as %2F, ? as %3F, # as %23, @ as %40, \
@@ -425,7 +429,9 @@ fn is_local(scheme: &str) -> bool {
 
 fn are_hosts(scheme: &str, hosts: &str) -> bool {
     match hosts.is_empty() {
-        true => ["postgres", "unix", "socket"].iter().any(|kind| scheme.contains(kind)),
+        true => ["postgres", "unix", "socket", "k8s", "kubernetes"]
+            .iter()
+            .any(|kind| scheme.contains(kind)),
         false => hosts.split(',').all(|text| host(scheme, text).is_some()),
     }
 }

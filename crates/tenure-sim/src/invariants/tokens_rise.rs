@@ -14,7 +14,9 @@ const NAME: &str = "tokens_rise";
 pub(crate) struct TokensRise {
     pub(super) verdict: Verdict,
     lying: bool,
-    highest: Token,
+    /// Of all elections together, unless the store numbers each one by itself.
+    highest: BTreeMap<Option<ElectionName>, Token>,
+    pub(crate) is_per_election: bool,
     grants: u64,
     owners: BTreeMap<Token, (ElectionName, SessionId)>,
     led: BTreeMap<ElectionName, Token>,
@@ -28,7 +30,8 @@ impl TokensRise {
         Self {
             verdict: Verdict::default(),
             lying,
-            highest: Token::default(),
+            highest: BTreeMap::new(),
+            is_per_election: false,
             grants: 0,
             owners: BTreeMap::new(),
             led: BTreeMap::new(),
@@ -49,11 +52,13 @@ impl TokensRise {
         session: SessionId,
     ) {
         self.grants += 1;
-        if token <= self.highest {
-            let why = format!("token {token} of {election} was granted after {}", self.highest);
+        let highest =
+            self.highest.entry(self.is_per_election.then(|| election.clone())).or_default();
+        if token <= *highest {
+            let why = format!("token {token} of {election} was granted after {highest}");
             self.verdict.broken(NAME, now, why);
         }
-        self.highest = self.highest.max(token);
+        *highest = token.max(*highest);
         self.owners.insert(token, (election.clone(), session));
     }
 

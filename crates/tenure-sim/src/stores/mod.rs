@@ -6,6 +6,7 @@ mod application;
 mod model;
 mod mutant;
 mod process;
+mod swaps;
 mod trouble;
 mod world;
 
@@ -35,6 +36,9 @@ pub enum Store {
     Forgets,
     /// Everything at once but the last.
     Everything,
+    /// It ends no lease, and only swaps objects on condition, which get annotated and deleted
+    /// (Kubernetes). Its answers, clocks and watches are as bad as those above.
+    Swaps,
 }
 
 impl Store {
@@ -47,6 +51,7 @@ impl Store {
         Self::SharedLease,
         Self::Forgets,
         Self::Everything,
+        Self::Swaps,
     ];
 
     /// Its name on the command line.
@@ -60,6 +65,7 @@ impl Store {
             Self::SharedLease => "shared-lease",
             Self::Forgets => "forgets",
             Self::Everything => "everything",
+            Self::Swaps => "swaps",
         }
     }
 
@@ -78,7 +84,11 @@ impl Store {
     }
 
     fn has(self, weakness: Self) -> bool {
-        self == weakness || (self == Self::Everything && weakness != Self::Forgets)
+        match self {
+            Self::Everything => weakness != Self::Forgets,
+            Self::Swaps => !matches!(weakness, Self::Forgets | Self::SharedLease),
+            _ => self == weakness,
+        }
     }
 }
 

@@ -29,6 +29,18 @@ mutants! {
     FailoverFreesAll = "failover-frees-all" by "one_holder" | "lease_respected",
     /// Nothing is asked as long as no hint comes.
     WaitsForHints = "waits-for-hints" by "liveness",
+    /// A write does not name the version on which it rests.
+    WritesBlindly = "writes-blindly" by "one_holder" | "lease_respected" | "tokens_rise" | "work_stopped",
+    /// A renewal writes the same time as the one before, as by a clock that was set back.
+    SameStamp = "same-stamp" by "one_holder" | "lease_respected",
+    /// A judge counts from when it asked, not from when it was answered.
+    JudgesFromAsking = "judges-from-asking" by "one_holder" | "lease_respected",
+    /// A renewal is served by a write that left before it was asked for.
+    RidesOnOlderWrite = "rides-on-older-write" by "one_holder" | "lease_respected",
+    /// A judge that finds no lease forgets that there was one.
+    ForgetsDeleted = "forgets-deleted" by "one_holder" | "lease_respected",
+    /// Versions are counted afresh for a lease that is made again.
+    VersionsRestart = "versions-restart" by "tokens_rise" | "fence",
     /// The resource accepts every write.
     GateOpen = "gate-open" by "fence",
 }
@@ -45,6 +57,12 @@ impl StoreMutant {
             }
             Self::RenewsAnything | Self::TokensRestart | Self::GateOpen => Store::Forgets,
             Self::WaitsForHints => Store::WatchGaps,
+            Self::WritesBlindly
+            | Self::SameStamp
+            | Self::JudgesFromAsking
+            | Self::RidesOnOlderWrite
+            | Self::ForgetsDeleted
+            | Self::VersionsRestart => Store::Swaps,
         }
     }
 }

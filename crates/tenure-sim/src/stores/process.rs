@@ -12,8 +12,9 @@ use tenure_core::{
 use tenure_world::Clock;
 
 use super::{
-    StoreMutant,
-    world::{Event, MS, Mail, World},
+    Store, StoreMutant,
+    swaps::Court,
+    world::{Event, MS, Mail, Request, World},
 };
 use crate::{faults::Kind, trace::hash_bytes};
 
@@ -25,6 +26,7 @@ pub(super) struct Process {
     pub(super) incarnation: Incarnation,
     pub(super) contender: Contender,
     pub(super) registrar: Registrar,
+    pub(super) court: Court,
     /// What the application was granted and has not let go of; true while it leads.
     pub(super) holds: BTreeMap<ElectionName, (Token, bool)>,
     pub(super) working: BTreeMap<ElectionName, Token>,
@@ -53,6 +55,7 @@ impl Process {
             incarnation,
             contender: Contender::new(incarnation, ttl, drift),
             registrar: Registrar::new(ttl),
+            court: Court::default(),
             holds: BTreeMap::new(),
             working: BTreeMap::new(),
             follows: BTreeSet::new(),
@@ -137,6 +140,7 @@ impl World {
                 }
             }
             Mail::TooSlow(number) => {
+                self.processes[at].court.give_up(number);
                 let Some(renewal) = self.processes[at].running.remove(&number) else { return };
                 let lost = StoreError::Unavailable { why: String::from("nothing came in time") };
                 let result = match renewal && self.mutated(StoreMutant::SilenceIsRenewal) {
@@ -146,6 +150,7 @@ impl World {
                 self.processes[at].registrar.done(number, result, now);
             }
             Mail::Hint(change) => self.processes[at].registrar.changed(change, now),
+            Mail::Swap(tidings) => self.hear_of_swap(at, *tidings),
             Mail::Act(act) => self.act(at, act),
         }
     }
@@ -231,7 +236,10 @@ impl World {
                 let timeout = process.clock.when(now + patience) - self.now;
                 let mail = Mail::TooSlow(number);
                 self.after(timeout, Event::Mail { to: at, life, mail });
-                self.send(at, number, step);
+                match self.store {
+                    Store::Swaps => self.begin_errands(at, number, step),
+                    _ => self.send(at, number, Request::Step(step)),
+                }
             }
             Effect::Follow(election) => _ = process.follows.insert(election),
             Effect::Unfollow(election) => _ = process.follows.remove(&election),

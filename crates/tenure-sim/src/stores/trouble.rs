@@ -16,6 +16,7 @@ impl World {
         self.after(wait, Event::Trouble);
         let at = self.chance.index(self.processes.len());
         match self.chance.below(10) {
+            0 | 1 if self.store == Store::Swaps => self.meddle(),
             0 | 1 => self.after(0, Event::Failover),
             2 | 3 if self.processes[at].up => {
                 self.counts.add(Kind::StoreUserKilled);

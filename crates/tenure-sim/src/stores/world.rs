@@ -15,6 +15,7 @@ use super::{
     Store, StoreMutant,
     model::{Change, Model},
     process::Process,
+    swaps::{Objects, Question, Tidings},
 };
 use crate::{
     event::Write,
@@ -35,6 +36,7 @@ pub(super) enum Mail {
     Answer(u64, Result<Report, StoreError>),
     TooSlow(u64),
     Hint(Hint),
+    Swap(Box<Tidings>),
     Act(Act),
 }
 
@@ -46,9 +48,16 @@ pub(super) enum Act {
     Write(ElectionName, Token),
 }
 
+/// What a store is asked.
+#[derive(Debug, Clone)]
+pub(super) enum Request {
+    Step(Step),
+    Swap(Question),
+}
+
 #[derive(Debug)]
 pub(super) enum Event {
-    Ask { from: usize, life: u32, number: u64, step: Step },
+    Ask { from: usize, life: u32, number: u64, step: Request },
     Mail { to: usize, life: u32, mail: Mail },
     Wake { who: usize, life: u32 },
     Resume { who: usize, life: u32 },
@@ -85,12 +94,13 @@ pub(super) struct World {
     pub(super) odds: Odds,
     pub(super) calm: bool,
     model: Model,
+    pub(super) objects: Objects,
     past: VecDeque<Model>,
     epoch: u64,
     pub(super) clock: Clock,
     pub(super) store_up: bool,
     /// When the store last went back to an older state.
-    forgot_at: Option<u64>,
+    pub(super) forgot_at: Option<u64>,
     /// Until when hints are lost.
     pub(super) gap_until: u64,
     pub(super) processes: Vec<Process>,
@@ -141,6 +151,7 @@ impl World {
             odds,
             calm: false,
             model,
+            objects: Objects::default(),
             past: VecDeque::new(),
             epoch: 0,
             clock: Clock::new(0, 0, 0),
@@ -157,6 +168,7 @@ impl World {
             longest_failover: 0,
             chance,
         };
+        world.law.tokens.is_per_election = store == Store::Swaps;
         world.clock = world.drawn_clock();
         for at in 0..world.chance.pick(&[2, 3, 3]) {
             let clock = world.drawn_clock();
@@ -259,7 +271,7 @@ impl World {
 
     // The store
 
-    fn latency(&mut self) -> u64 {
+    pub(super) fn latency(&mut self) -> u64 {
         let latency = 50_000 + self.chance.below(self.odds.latency);
         if !self.calm && self.chance.permille(self.odds.late) {
             self.counts.add(Kind::AnswerLate);
@@ -269,7 +281,7 @@ impl World {
     }
 
     /// A question leaves a process.
-    pub(super) fn send(&mut self, from: usize, number: u64, step: Step) {
+    pub(super) fn send(&mut self, from: usize, number: u64, step: Request) {
         let life = self.processes[from].life;
         if !self.calm && self.chance.permille(self.odds.twice) {
             self.counts.add(Kind::AskedTwice);
@@ -284,14 +296,17 @@ impl World {
         self.after(wait, Event::Ask { from, life, number, step });
     }
 
-    fn asked(&mut self, from: usize, life: u32, number: u64, step: Step) {
+    fn asked(&mut self, from: usize, life: u32, number: u64, step: Request) {
         if !self.store_up || self.processes[from].cut_until > self.now {
             return;
         }
         let moment = self.clock.at(self.now);
         self.trace.line(self.now, || format!("the store hears p{from}: {step:?}"));
-        let renews = matches!(step, Step::Renew { .. });
-        let result = self.model.run(step, moment);
+        let renews = matches!(step, Request::Step(Step::Renew { .. }));
+        let mail = match step {
+            Request::Step(step) => Mail::Answer(number, self.model.run(step, moment)),
+            Request::Swap(question) => Mail::Swap(self.swap(from, number, question).into()),
+        };
         if renews {
             self.give_back_strays(from, moment);
         }
@@ -302,7 +317,6 @@ impl World {
             return;
         }
         let wait = self.latency();
-        let mail = Mail::Answer(number, result);
         self.after(wait, Event::Mail { to: from, life, mail });
     }
 
@@ -334,7 +348,7 @@ impl World {
                     election
                 }
             };
-            self.hint(&election);
+            self.hint(&election, || Mail::Hint(Hint::Elections(vec![election.clone()])));
         }
         if self.past.len() >= REMEMBERED {
             self.past.pop_front();
@@ -350,7 +364,7 @@ impl World {
         self.forgot_at.is_some_and(|at| self.now < at + grace)
     }
 
-    fn ended(&mut self, election: &ElectionName, token: Token, own_word: bool) {
+    pub(super) fn ended(&mut self, election: &ElectionName, token: Token, own_word: bool) {
         for at in 0..self.processes.len() {
             let process = &self.processes[at];
             let held = process.holds.get(election).is_some_and(|(held, _)| *held == token);
@@ -364,7 +378,7 @@ impl World {
         }
     }
 
-    fn hint(&mut self, election: &ElectionName) {
+    pub(super) fn hint(&mut self, election: &ElectionName, mail: impl Fn() -> Mail) {
         for to in 0..self.processes.len() {
             if !self.processes[to].follows.contains(election) {
                 continue;
@@ -374,8 +388,7 @@ impl World {
                 continue;
             }
             let (wait, life) = (self.latency(), self.processes[to].life);
-            let mail = Mail::Hint(Hint::Elections(vec![election.clone()]));
-            self.after(wait, Event::Mail { to, life, mail });
+            self.after(wait, Event::Mail { to, life, mail: mail() });
         }
     }
 
@@ -423,7 +436,8 @@ impl World {
                 return Some(format!("nobody leads {election}"));
             };
             let holding = self.model.holding(election, self.clock.at(self.now));
-            let held = holding.holder.map(|(_, leader)| leader.token);
+            let held =
+                holding.holder.map(|(_, leader)| leader.token).or(self.objects.held(election));
             if held != Some(*token) {
                 return Some(format!("p{leader} leads {election} with {token}, not {held:?}"));
             }

@@ -2,6 +2,7 @@
 
 mod certificate;
 mod etcd;
+mod kubernetes;
 mod objects;
 pub mod others;
 mod postgres;
@@ -12,6 +13,7 @@ mod zookeeper;
 
 pub use certificate::Certificate;
 pub use etcd::Etcd;
+pub use kubernetes::Kubernetes;
 pub use objects::{Bucket, Objects, python};
 pub use postgres::Postgres;
 pub use process::{Server, free_port};

@@ -37,6 +37,22 @@ pub fn etcd() -> io::Result<Vec<(&'static str, PathBuf)>> {
     found.into_iter().collect()
 }
 
+/// A program of Kubernetes: `kube-apiserver` or `kubectl`.
+///
+/// # Errors
+/// When it is not there.
+pub fn kubernetes(program: &str) -> io::Result<PathBuf> {
+    find(&format!("kubernetes-1.34.3/bin/{program}"))
+}
+
+/// A candidate of client-go, which takes the arguments of `testkit-candidate`.
+///
+/// # Errors
+/// When it is not there.
+pub fn client_go() -> io::Result<PathBuf> {
+    find("client-go")
+}
+
 fn find(path: &str) -> io::Result<PathBuf> {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/servers").join(path);
     file.canonicalize().map_err(|error| {

@@ -57,10 +57,21 @@ macro_rules! steady {
 /// # Panics
 /// When the store does not conform.
 pub async fn conforms(store: &Store, program: &Path) {
+    conforms_with_many_at(store, program, store.ttl).await;
+}
+
+/// The same for a store that writes once for each election that it renews: many are held with
+/// this lease.
+///
+/// # Panics
+/// When the store does not conform.
+pub async fn conforms_with_many_at(store: &Store, program: &Path, ttl: Duration) {
+    let roomy = Store { ttl, ..store.clone() };
+    steady!(roomy; many_elections);
     steady!(store;
         only_one_of_many_leads, tokens_rise_over_tenures, hand_over_by_resigning,
         hand_over_to_a_named_candidate, withdrawing_leaves_the_queue, observers_follow,
-        many_elections, slots_are_taken_once, duplicates_never_lead_together,
+        slots_are_taken_once, duplicates_never_lead_together,
         a_family_is_shared_evenly, a_family_is_divided_in_one_way
     );
     if store.shared {

@@ -71,7 +71,7 @@ const SILENCE: (Duration, Duration) = (Duration::from_millis(100), Duration::fro
 impl ElectorBuilder {
     /// Length of the lease: after a host is lost, nobody leads for about this long; while the store
     /// is silent, leadership goes on for almost as long. 10 ms to a day. Default 4.8 s
-    /// ([`Ttl::USUAL`]), and 8 s at an ensemble of ZooKeeper.
+    /// ([`Ttl::USUAL`]), 8 s at an ensemble of ZooKeeper, and 14 s on Kubernetes.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl..=ttl);
@@ -196,6 +196,7 @@ impl ElectorBuilder {
     /// | `postgres://user@db1,db2/app` | PostgreSQL, with the feature `postgres` |
     /// | `etcd://10.0.0.1:2379,10.0.0.2:2379` | etcd 3.4 or later (feature `etcd`) |
     /// | `zk://10.0.0.1:2181,10.0.0.2:2181/jobs` | ZooKeeper 3.5 or later (feature `zookeeper`) |
+    /// | `k8s://`, `k8s://namespace/prefix` | Leases of Kubernetes, from a pod or by a kubeconfig (feature `kubernetes`) |
     ///
     /// With `?require=one-holder,monotonic-token` the store is refused unless it promises that.
     ///
@@ -334,8 +335,11 @@ impl ElectorBuilder {
 /// The lease that outlasts three seconds of silence at this store. An ensemble of ZooKeeper confirms each renewal
 /// three quarters of a tick late: the one that the silence cuts off, and the first one after it.
 fn usual_at(url: &StoreUrl) -> RangeInclusive<Duration> {
-    let is_ensemble = matches!(url.scheme(), "zk" | "zookeeper") && url.expose().contains(',');
-    let length = if is_ensemble { Duration::from_secs(8) } else { Ttl::USUAL.get() };
+    let length = match url.scheme() {
+        "zk" | "zookeeper" if url.expose().contains(',') => Duration::from_secs(8),
+        "k8s" | "kubernetes" => Ttl::ON_KUBERNETES.get(),
+        _ => Ttl::USUAL.get(),
+    };
     length..=length
 }
 

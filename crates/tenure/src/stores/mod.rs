@@ -81,6 +81,8 @@ async fn open(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
         Some("redis") => tenure_redis::connect(connect).await,
         #[cfg(has = "postgres")]
         Some("postgres") => tenure_postgres::connect(connect).await,
+        #[cfg(has = "kubernetes")]
+        Some("kubernetes") => tenure_kubernetes::connect(connect).await,
         Some(_) if !cfg!(has = "linux") => Err(needs_linux(scheme)),
         Some("client") => Err(ConnectError::Url {
             what: format!("{scheme}://..."),
@@ -123,6 +125,7 @@ fn feature(scheme: &str) -> Option<&'static str> {
         | "rediss-sentinel" | "unix" | "redis+unix" | "redis+socket" | "redis-socket"
         | "valkey" | "valkeys" => Some("redis"),
         "postgres" | "postgresql" => Some("postgres"),
+        "k8s" | "kubernetes" => Some("kubernetes"),
         _ => None,
     }
 }
@@ -147,6 +150,9 @@ fn known() -> String {
     if cfg!(has = "redis") {
         known.push("redis://host:port");
         known.push("redis+sentinel://host:port,host:port/name");
+    }
+    if cfg!(has = "kubernetes") {
+        known.push("k8s://namespace");
     }
     known.join(", ")
 }

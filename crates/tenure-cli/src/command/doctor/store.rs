@@ -22,8 +22,6 @@ use super::{Check, addresses, directory, is_risky};
 
 /// Questions whose answers are timed.
 const QUESTIONS: usize = 9;
-/// An election that nobody contends for.
-const NOBODYS: &str = "tenure/doctor";
 
 /// What was found.
 pub(super) struct Sheet {
@@ -37,7 +35,7 @@ pub(super) struct Sheet {
 }
 
 /// Connects and asks.
-pub(super) async fn sheet(url: &str, ttl: Ttl, global: &Global) -> Outcome<Sheet> {
+pub(super) async fn sheet(url: &str, election: &str, ttl: Ttl, global: &Global) -> Outcome<Sheet> {
     // PostgreSQL tells only a candidate which rights it lacks.
     let only_looks = !url.starts_with("postgres");
     let elector = store::elector(global).ttl(ttl.get()).only_looks(only_looks);
@@ -45,7 +43,7 @@ pub(super) async fn sheet(url: &str, ttl: Ttl, global: &Global) -> Outcome<Sheet
     let mut answered = Vec::new();
     for _ in 0..QUESTIONS {
         let begun = Instant::now();
-        let seen = elector.election(NOBODYS).leader().await;
+        let seen = elector.election(election).leader().await;
         let seen = seen.map_err(|error| store::failed(&error))?;
         if seen.view == View::Unknown {
             return Err(store::unknown_to_it(seen.reason));

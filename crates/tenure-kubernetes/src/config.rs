@@ -1,0 +1,324 @@
+//! Where the API server is and how to log in: by the files of a pod, or by a kubeconfig.
+
+#[cfg(test)]
+mod tests;
+
+use std::{
+    env, fs, io,
+    path::{Path, PathBuf},
+};
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use hyper::Uri;
+use serde_json::Value as Json;
+use tenure_core::backend::{Secret, saved_text};
+use yaml_rust2::{Yaml, YamlLoader};
+
+use crate::url::Target;
+
+/// What of this process says where Kubernetes is.
+#[derive(Debug, Default)]
+pub(crate) struct Surroundings {
+    /// Those of `KUBECONFIG`.
+    kubeconfigs: Vec<PathBuf>,
+    /// In a pod: the API server's host and port.
+    server: Option<(String, String)>,
+    /// Where a pod has the files of its service account.
+    account: PathBuf,
+    home: Option<PathBuf>,
+}
+
+impl Surroundings {
+    pub(crate) fn of_this_process() -> Self {
+        let text = |name| env::var(name).ok().filter(|text| !text.is_empty());
+        let listed = env::var_os("KUBECONFIG").unwrap_or_default();
+        Self {
+            kubeconfigs: env::split_paths(&listed).filter(|it| it != Path::new("")).collect(),
+            server: text("KUBERNETES_SERVICE_HOST").zip(text("KUBERNETES_SERVICE_PORT")),
+            account: PathBuf::from("/var/run/secrets/kubernetes.io/serviceaccount"),
+            home: env::home_dir(),
+        }
+    }
+}
+
+/// A certificate, a key or a token. A file is read again from time to time: Kubernetes rotates them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Source {
+    File(PathBuf),
+    /// Under this key of a kubeconfig.
+    Inline(&'static str, Secret),
+}
+
+impl Source {
+    /// Its content, through a check whose objection follows its name.
+    pub(crate) fn read<T>(&self, check: impl Fn(&[u8]) -> Result<T, String>) -> Result<T, String> {
+        match self {
+            Self::File(path) => {
+                let bytes = fs::read(path).map_err(|error| format!("cannot be read: {error}"));
+                bytes.and_then(|it| check(&it)).map_err(|why| format!("{} {why}", path.display()))
+            }
+            Self::Inline(key, text) if key.ends_with("-data") => {
+                let text: String = text.expose().split_whitespace().collect();
+                let bytes = BASE64_STANDARD.decode(text).map_err(|_| String::from("is not base64"));
+                bytes.and_then(|it| check(&it)).map_err(|why| format!("{key} {why}"))
+            }
+            Self::Inline(key, text) => {
+                check(text.expose().as_bytes()).map_err(|why| format!("{key} {why}"))
+            }
+        }
+    }
+}
+
+/// A program that prints credentials.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Plugin {
+    pub(crate) command: PathBuf,
+    pub(crate) arguments: Vec<Secret>,
+    pub(crate) variables: Vec<(String, Secret)>,
+    pub(crate) version: String,
+    /// What it is told about the cluster, if it wants to be: its own settings there.
+    pub(crate) cluster_settings: Option<Json>,
+    pub(crate) install_hint: Option<String>,
+}
+
+/// All that it takes to reach an API server.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Access {
+    /// Where this was found, for messages.
+    pub(crate) origin: String,
+    pub(crate) server: Uri,
+    pub(crate) namespace: String,
+    /// None: those of the system.
+    pub(crate) issuers: Option<Source>,
+    pub(crate) trusts_anybody: bool,
+    /// What the server's certificate names, if not its host.
+    pub(crate) server_name: Option<String>,
+    pub(crate) proxy: Option<Secret>,
+    pub(crate) token: Option<Source>,
+    /// A certificate and its key.
+    pub(crate) identity: Option<(Source, Source)>,
+    pub(crate) plugin: Option<Plugin>,
+}
+
+/// What the URL names comes first, then `KUBECONFIG`, then the pod, then the user's own file.
+pub(crate) fn find(target: &Target, around: &Surroundings) -> Result<Access, String> {
+    let paths = match (&target.kubeconfig, &around.server) {
+        (Some(path), _) => vec![path.clone()],
+        _ if !around.kubeconfigs.is_empty() => around.kubeconfigs.clone(),
+        (_, Some((host, port))) if target.context.is_none() => {
+            return in_pod(host, port, &around.account);
+        }
+        _ => around.home.iter().map(|home| home.join(".kube/config")).collect(),
+    };
+    let files = paths.iter().filter_map(|path| load(path).transpose());
+    let files = files.collect::<Result<Vec<_>, _>>()?;
+    let names: Vec<_> = paths.iter().map(|path| path.display().to_string()).collect();
+    let names = names.join(", ");
+    if files.is_empty() {
+        return Err(format!(
+            "there is no kubeconfig ({names}): name one with KUBECONFIG or ?kubeconfig=FILE. In a \
+             pod none is needed"
+        ));
+    }
+    in_context(&files, target.context.as_deref())
+        .map_err(|why| format!("kubeconfig {names}: {why}"))
+}
+
+fn in_pod(host: &str, port: &str, account: &Path) -> Result<Access, String> {
+    let namespace = fs::read_to_string(account.join("namespace")).map_err(|error| {
+        format!(
+            "this pod has no service account in {} ({error}): set automountServiceAccountToken: true",
+            account.display()
+        )
+    })?;
+    let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
+    Ok(Access {
+        origin: String::from("the service account of this pod"),
+        server: server(&format!("https://{host}:{port}"))?,
+        namespace: namespace.trim().to_owned(),
+        issuers: Some(Source::File(account.join("ca.crt"))),
+        token: Some(Source::File(account.join("token"))),
+        ..Access::default()
+    })
+}
+
+/// A kubeconfig, and the directory from which its paths count.
+type File = (Json, PathBuf);
+
+/// None when it is not there: `KUBECONFIG` may list such files.
+fn load(path: &Path) -> Result<Option<File>, String> {
+    let failed = |why: String| format!("kubeconfig {} {why}", path.display());
+    let bytes = match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        read => read.map_err(|error| failed(format!("cannot be read: {error}")))?,
+    };
+    let text = saved_text(&bytes).filter(|text| !text.contains('\0'));
+    let text = text.ok_or_else(|| failed(String::from("is not text: save it as UTF-8")))?;
+    // The parser's own words would quote the file, with its secrets.
+    let documents = YamlLoader::load_from_str(&text).map_err(|error| {
+        let line = error.marker().line();
+        failed(format!("is not YAML in line {line}: kubectl config view says more"))
+    })?;
+    let content = documents.first().map(as_json).unwrap_or_default();
+    if !content.is_object() && !content.is_null() {
+        return Err(failed(String::from(
+            "has no clusters, users and contexts: is it the right file?",
+        )));
+    }
+    let path = std::path::absolute(path).map_err(|error| failed(error.to_string()))?;
+    Ok(Some((content, path.parent().unwrap_or(&path).to_owned())))
+}
+
+fn as_json(yaml: &Yaml) -> Json {
+    match yaml {
+        Yaml::String(text) | Yaml::Real(text) => text.as_str().into(),
+        Yaml::Integer(number) => (*number).into(),
+        Yaml::Boolean(truth) => (*truth).into(),
+        Yaml::Array(items) => items.iter().map(as_json).collect(),
+        Yaml::Hash(fields) => {
+            // `<<: *anchor` gives the fields that are not written out.
+            let merged = yaml["<<"].as_hash().into_iter().flatten().chain(fields);
+            merged.filter_map(|(key, value)| Some((key.as_str()?, as_json(value)))).collect()
+        }
+        Yaml::Alias(_) | Yaml::Null | Yaml::BadValue => Json::Null,
+    }
+}
+
+/// YAML reads a name of digits as a number.
+fn text(value: &Json) -> Option<String> {
+    match value {
+        Json::String(text) => Some(text.clone()).filter(|text| !text.is_empty()),
+        Json::Number(_) | Json::Bool(_) => Some(value.to_string()),
+        _ => None,
+    }
+}
+
+fn items(list: &Json) -> impl Iterator<Item = &Json> {
+    list.as_array().into_iter().flatten()
+}
+
+/// A cluster, a user or a context.
+struct Entry<'a> {
+    fields: &'a Json,
+    directory: &'a Path,
+}
+
+impl<'a> Entry<'a> {
+    /// Of several files the first one counts that has the name.
+    fn find(files: &'a [File], kind: &str, name: &str) -> Result<Self, String> {
+        let mut others = Vec::new();
+        for (content, directory) in files {
+            for entry in items(&content[format!("{kind}s")]) {
+                match text(&entry["name"]) {
+                    Some(its) if its == name => {
+                        return Ok(Self { fields: &entry[kind], directory });
+                    }
+                    other => others.extend(other),
+                }
+            }
+        }
+        Err(format!("there is no {kind} {name:?}, only {others:?}"))
+    }
+
+    fn text(&self, key: &str) -> Option<String> {
+        text(&self.fields[key])
+    }
+
+    fn file(&self, key: &str) -> Option<Source> {
+        self.text(key).map(|path| Source::File(self.directory.join(path)))
+    }
+
+    fn inline(&self, key: &'static str) -> Option<Source> {
+        self.text(key).map(|text| Source::Inline(key, text.into()))
+    }
+
+    fn data_or_file(&self, key: &'static str) -> Option<Source> {
+        self.inline(key).or_else(|| self.file(key.trim_end_matches("-data")))
+    }
+}
+
+fn in_context(files: &[File], named: Option<&str>) -> Result<Access, String> {
+    let current = || files.iter().find_map(|(content, _)| text(&content["current-context"]));
+    let name = named.map(String::from).or_else(current);
+    let name = name.ok_or("there is no current-context: name one with ?context=NAME")?;
+    let context = Entry::find(files, "context", &name)?;
+    let cluster = Entry::find(files, "cluster", &context.text("cluster").unwrap_or_default())?;
+    let mut access = Access {
+        origin: format!("the context {name:?}"),
+        server: server(&cluster.text("server").unwrap_or_default())?,
+        namespace: context.text("namespace").unwrap_or_else(|| String::from("default")),
+        issuers: cluster.data_or_file("certificate-authority-data"),
+        trusts_anybody: cluster.fields["insecure-skip-tls-verify"] == true,
+        server_name: cluster.text("tls-server-name"),
+        proxy: cluster.text("proxy-url").map(Secret::from),
+        ..Access::default()
+    };
+    if access.trusts_anybody && access.issuers.is_some() {
+        return Err(
+            "a cluster has certificate-authority and insecure-skip-tls-verify: take one out".into(),
+        );
+    }
+    // As with kubectl, no credentials go over a connection that is not encrypted.
+    let user = context.text("user").filter(|_| access.server.scheme_str() == Some("https"));
+    let Some(name) = user else { return Ok(access) };
+    let user = Entry::find(files, "user", &name)?;
+    let unknown = ["auth-provider", "username", "as"];
+    if let Some(key) =
+        unknown.iter().find(|key| !user.fields[key].is_null() && user.fields[key] != "")
+    {
+        return Err(format!(
+            "the user {name:?} has {key}, which Tenure does not support: use a token, a client \
+             certificate or an exec plugin (for OIDC, kubelogin)"
+        ));
+    }
+    access.token = user.file("tokenFile").or_else(|| user.inline("token"));
+    let halves =
+        (user.data_or_file("client-certificate-data"), user.data_or_file("client-key-data"));
+    if halves.0.is_some() != halves.1.is_some() {
+        return Err(format!("the user {name:?} needs both client-certificate and client-key"));
+    }
+    access.identity = halves.0.zip(halves.1);
+    if access.token.is_none() && access.identity.is_none() {
+        access.plugin = plugin(&user, &cluster)?;
+    }
+    Ok(access)
+}
+
+fn plugin(user: &Entry<'_>, cluster: &Entry<'_>) -> Result<Option<Plugin>, String> {
+    let exec = &user.fields["exec"];
+    if exec.is_null() {
+        return Ok(None);
+    }
+    let named = text(&exec["command"]).zip(text(&exec["apiVersion"]));
+    let (command, version) = named.ok_or("exec needs a command and an apiVersion")?;
+    if exec["interactiveMode"] == "Always" {
+        return Err(format!(
+            "the plugin {command} wants a terminal (interactiveMode: Always), and nobody is there \
+             when a token runs out: use a login that needs none"
+        ));
+    }
+    let secret = |value| Secret::from(text(value).unwrap_or_default());
+    let variables =
+        items(&exec["env"]).filter_map(|it| Some((text(&it["name"])?, secret(&it["value"]))));
+    let mut extensions = items(&cluster.fields["extensions"]);
+    let settings = extensions.find(|it| it["name"] == "client.authentication.k8s.io/exec");
+    let settings = settings.map(|it| it["extension"].clone()).unwrap_or_default();
+    Ok(Some(Plugin {
+        // A bare name is looked for on the PATH.
+        command: if command.contains('/') { user.directory.join(command) } else { command.into() },
+        arguments: items(&exec["args"]).map(secret).collect(),
+        variables: variables.collect(),
+        version,
+        cluster_settings: (exec["provideClusterInfo"] == true).then_some(settings),
+        install_hint: text(&exec["installHint"]),
+    }))
+}
+
+fn server(text: &str) -> Result<Uri, String> {
+    let text = text.trim();
+    let text = if text.contains("://") { text.to_owned() } else { format!("https://{text}") };
+    let is_usable =
+        |uri: &Uri| matches!(uri.scheme_str(), Some("http" | "https")) && !text.contains('@');
+    // Not repeated: it may hold a password.
+    text.parse().ok().filter(is_usable).ok_or_else(|| "the server is not https://HOST:PORT".into())
+}

@@ -1,0 +1,111 @@
+//! Kubeconfigs as people have them.
+
+use super::*;
+
+const PLAIN: &str = "\
+# Mine.
+apiVersion: v1
+current-context: 2024
+contexts:
+- name: 2024
+  context: {cluster: one, user: me, namespace: shop}
+clusters:
+- name: one
+  cluster:
+    server: https://one.example:6443/k8s/c-1
+    certificate-authority: certs/ca.crt
+users:
+- name: me
+  user:
+    token: hunter2
+";
+
+fn found(dir: &Path, files: &[&[u8]], context: Option<&str>) -> Result<Access, String> {
+    let mut kubeconfigs = vec![dir.join("missing")];
+    for (at, content) in files.iter().enumerate() {
+        kubeconfigs.push(dir.join(at.to_string()));
+        fs::write(dir.join(at.to_string()), content).unwrap();
+    }
+    let target = Target { context: context.map(String::from), ..Target::default() };
+    find(&target, &Surroundings { kubeconfigs, ..Surroundings::default() })
+}
+
+#[test]
+fn however_it_was_saved_it_means_the_same() {
+    let dir = tempfile::tempdir().unwrap();
+    let clean = found(dir.path(), &[PLAIN.as_bytes()], None).unwrap();
+    assert_eq!(clean.namespace, "shop");
+    assert_eq!(clean.issuers, Some(Source::File(dir.path().join("certs/ca.crt"))));
+    let windows = PLAIN.replace('\n', "\r\n");
+    let wide = |bytes: fn(u16) -> [u8; 2]| {
+        format!("\u{feff}{windows}").encode_utf16().flat_map(bytes).collect::<Vec<_>>()
+    };
+    let json =
+        serde_json::to_vec_pretty(&as_json(&YamlLoader::load_from_str(PLAIN).unwrap()[0])).unwrap();
+    for saved in [
+        format!("\u{feff}{PLAIN}").into_bytes(),
+        windows.clone().into_bytes(),
+        format!("---\n{}", PLAIN.replace('\n', "  \n\n")).into_bytes(),
+        PLAIN.trim_end().as_bytes().to_vec(),
+        [b"# Z\xfcrich\n", PLAIN.as_bytes()].concat(),
+        wide(u16::to_le_bytes),
+        wide(u16::to_be_bytes),
+        json,
+        format!("x: &me {{token: hunter2}}\n{}", PLAIN.replace("token: hunter2", "<<: *me"))
+            .into_bytes(),
+    ] {
+        assert_eq!(found(dir.path(), &[&saved], None).as_ref(), Ok(&clean), "{saved:?}");
+    }
+}
+
+#[test]
+fn of_several_files_the_first_counts_that_has_a_name() {
+    let dir = tempfile::tempdir().unwrap();
+    let first = b"users: [{name: me, user: {tokenFile: token}}]\nclusters: null\n\
+                  contexts: [{name: bare, context: {cluster: one}}]";
+    let files = [b"".as_slice(), first, PLAIN.as_bytes()];
+    let merged = found(dir.path(), &files, None).unwrap();
+    assert_eq!(merged.token, Some(Source::File(dir.path().join("token"))));
+    let bare = found(dir.path(), &files, Some("bare")).unwrap();
+    assert_eq!((bare.namespace.as_str(), bare.token), ("default", None));
+}
+
+#[test]
+fn no_token_goes_over_plain_http() {
+    let dir = tempfile::tempdir().unwrap();
+    let plain = PLAIN.replace("https:", "http:");
+    assert_eq!(found(dir.path(), &[plain.as_bytes()], None).unwrap().token, None);
+}
+
+#[test]
+fn what_cannot_be_used_is_told_without_secrets() {
+    let dir = tempfile::tempdir().unwrap();
+    for (good, bad, told) in [
+        ("token: hunter2", "token: \"hunter2", "is not YAML in line"),
+        ("token: hunter2", "auth-provider: {config: {id-token: hunter2}}", "exec plugin"),
+        ("token: hunter2", "client-key-data: hunter2", "needs both"),
+        ("token: hunter2", "exec: {args: [hunter2]}", "needs a command"),
+        ("https://", "https://me:hunter2@", "is not https://HOST:PORT"),
+        ("current-context: 2024", "", "?context=NAME"),
+        ("current-context: 2024", "current-context: x", "no context \"x\", only [\"2024\"]"),
+        (PLAIN, "hunter2", "is it the right file?"),
+    ] {
+        let why = found(dir.path(), &[PLAIN.replace(good, bad).as_bytes()], None).unwrap_err();
+        assert!(why.contains(told) && !why.contains("hunter2"), "{bad}: {why}");
+    }
+    assert!(found(dir.path(), &[], None).unwrap_err().contains("there is no kubeconfig"));
+}
+
+#[test]
+fn a_pod_needs_its_service_account() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Some((String::from("fd00::1"), String::from("443")));
+    let pod = Surroundings { server, account: dir.path().into(), ..Surroundings::default() };
+    assert!(find(&Target::default(), &pod).unwrap_err().contains("automountServiceAccountToken"));
+    fs::write(dir.path().join("namespace"), "shop\n").unwrap();
+    let access = find(&Target::default(), &pod).unwrap();
+    assert_eq!(
+        (access.server.to_string(), &*access.namespace),
+        ("https://[fd00::1]:443/".into(), "shop")
+    );
+}

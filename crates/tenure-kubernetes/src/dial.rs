@@ -1,0 +1,136 @@
+//! One connection with the API server, perhaps through a proxy.
+
+use std::{io, net::IpAddr, sync::Arc};
+
+use http_body_util::Full;
+use hyper::{
+    Uri,
+    body::Bytes,
+    client::conn::http1::{self, SendRequest},
+};
+use hyper_util::{
+    client::proxy::matcher::{Intercept, Matcher},
+    rt::TokioIo,
+};
+use rustls::{ClientConfig, pki_types::ServerName};
+use tenure_core::backend::StoreError;
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    net::TcpStream,
+};
+use tokio_rustls::TlsConnector;
+
+use crate::config::Access;
+
+/// Of a proxy's answer.
+const LONGEST_HEAD: usize = 16 << 10;
+
+pub(crate) type Connection = SendRequest<Full<Bytes>>;
+
+/// The way to an API server.
+#[derive(Debug)]
+pub(crate) struct Dialer {
+    server: Uri,
+    /// None without encryption.
+    name: Option<ServerName<'static>>,
+    proxy: Option<Intercept>,
+}
+
+impl Dialer {
+    pub(crate) fn new(access: &Access) -> Result<Self, String> {
+        let (server, host) = (access.server.clone(), place(&access.server).0);
+        let name = access.server_name.as_deref().unwrap_or(host);
+        let name = ServerName::try_from(name.to_owned())
+            .map_err(|_| format!("{name:?} is no host's name"))?;
+        let is_local = host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback());
+        let proxy = match &access.proxy {
+            Some(url) => {
+                let proxy =
+                    Matcher::builder().all(url.expose().to_owned()).build().intercept(&server);
+                Some(proxy.ok_or("proxy-url is not http://HOST:PORT")?)
+            }
+            None if is_local => None,
+            None => {
+                // Not ALL_PROXY, which kubectl does not heed either.
+                let variable = |name: &str| {
+                    let read = |name: &str| std::env::var(name).ok().filter(|it| !it.is_empty());
+                    read(name).or_else(|| read(&name.to_lowercase())).unwrap_or_default()
+                };
+                let proxies =
+                    Matcher::builder().https(variable("HTTPS_PROXY")).no(variable("NO_PROXY"));
+                proxies.build().intercept(&server)
+            }
+        };
+        if let Some(scheme) =
+            proxy.as_ref().and_then(|it| it.uri().scheme_str()).filter(|it| *it != "http")
+        {
+            return Err(format!(
+                "the proxy speaks {scheme}://, and Tenure knows only proxies with http://: name \
+                 such a one, or put {host} into NO_PROXY"
+            ));
+        }
+        let name = (server.scheme_str() == Some("https")).then_some(name);
+        Ok(Self { server, name, proxy })
+    }
+
+    pub(crate) async fn dial(&self, tls: Arc<ClientConfig>) -> Result<Connection, StoreError> {
+        let stream = match &self.proxy {
+            None => TcpStream::connect(place(&self.server)).await.map_err(|it| silent(&it))?,
+            Some(proxy) => self.tunnel(proxy).await.map_err(|error| {
+                let (host, port) = place(proxy.uri());
+                silent(&format!("the proxy {host}:{port} (proxy-url or HTTPS_PROXY): {error}"))
+            })?,
+        };
+        stream.set_nodelay(true).map_err(|it| silent(&it))?;
+        let Some(name) = self.name.clone() else { return speak(stream).await };
+        match TlsConnector::from(tls).connect(name, stream).await {
+            Ok(stream) => speak(stream).await,
+            Err(error) if error.to_string().contains("invalid peer certificate") => {
+                let next = "mend certificate-authority or tls-server-name in the kubeconfig";
+                Err(StoreError::Refused { why: format!("{error}; {next}") })
+            }
+            Err(error) => Err(silent(&error)),
+        }
+    }
+
+    async fn tunnel(&self, proxy: &Intercept) -> io::Result<TcpStream> {
+        let mut stream = TcpStream::connect(place(proxy.uri())).await?;
+        let to = format!("{}:{}", self.server.host().unwrap_or_default(), place(&self.server).1);
+        let login = proxy.basic_auth().and_then(|login| login.to_str().ok());
+        let login = login.map(|it| format!("Proxy-Authorization: {it}\r\n")).unwrap_or_default();
+        stream
+            .write_all(format!("CONNECT {to} HTTP/1.1\r\nHost: {to}\r\n{login}\r\n").as_bytes())
+            .await?;
+        // Byte by byte: what follows the head is the API server's.
+        let mut head = Vec::new();
+        while !head.ends_with(b"\r\n\r\n") && head.len() < LONGEST_HEAD {
+            head.push(stream.read_u8().await?);
+        }
+        let head = String::from_utf8_lossy(&head);
+        let status = head.lines().next().unwrap_or_default();
+        match status.split(' ').nth(1) {
+            Some("200") => Ok(stream),
+            _ => Err(io::Error::other(format!("it answers {status:.80?}"))),
+        }
+    }
+}
+
+/// Host and port; an IPv6 address without its brackets.
+fn place(uri: &Uri) -> (&str, u16) {
+    let usual = if uri.scheme_str() == Some("https") { 443 } else { 80 };
+    (uri.host().unwrap_or_default().trim_matches(['[', ']']), uri.port_u16().unwrap_or(usual))
+}
+
+async fn speak(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+) -> Result<Connection, StoreError> {
+    let (connection, driver) =
+        http1::handshake(TokioIo::new(stream)).await.map_err(|it| silent(&it))?;
+    // It ends when the connection, or the answer that is being read, is dropped.
+    tokio::spawn(driver);
+    Ok(connection)
+}
+
+pub(crate) fn silent(why: &dyn core::fmt::Display) -> StoreError {
+    StoreError::Unavailable { why: why.to_string() }
+}

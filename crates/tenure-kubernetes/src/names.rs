@@ -1,0 +1,80 @@
+//! What elections are called as Leases.
+
+use tenure_core::{CandidateId, ElectionName};
+
+/// Of the name of a Lease.
+const LONGEST: usize = 253;
+
+/// The election's name behind the prefix. Prefixes have no dots, so two of them share no name.
+pub(crate) fn full(prefix: &str, election: &ElectionName) -> String {
+    if prefix.is_empty() { election.to_string() } else { format!("{prefix}.{election}") }
+}
+
+/// The other way.
+pub(crate) fn election(prefix: &str, full: &str) -> Option<ElectionName> {
+    let name =
+        if prefix.is_empty() { full } else { full.strip_prefix(prefix)?.strip_prefix('.')? };
+    ElectionName::new(name).ok()
+}
+
+/// The Lease of a full name: that name where Kubernetes allows it, so that other electors find it.
+pub(crate) fn lease(full: &str) -> String {
+    if full.len() <= LONGEST && full.split('.').all(is_word) {
+        return full.to_owned();
+    }
+    let words = full.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    let mut readable = words.collect::<Vec<_>>().join("-").to_ascii_lowercase();
+    readable.truncate(200);
+    format!("{readable}-{:016x}", hash(full)).trim_start_matches('-').to_owned()
+}
+
+/// FNV-1a. It is part of stored names, so it must never change.
+pub(crate) fn hash(text: &str) -> u64 {
+    let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    text.bytes().fold(0xcbf2_9ce4_8422_2325, step)
+}
+
+fn is_word(text: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    !text.is_empty() && text.bytes().all(is_allowed) && text.trim_matches('-') == text
+}
+
+/// Checks a name that Kubernetes wants as one label of DNS.
+pub(crate) fn label(what: &str, text: &str) -> Result<(), String> {
+    if text.len() <= 63 && is_word(text) {
+        return Ok(());
+    }
+    Err(format!("{what} {text:?} must be 1 to 63 small letters and digits, with - between them"))
+}
+
+/// Another elector's identity, which may be any text, as the id of a candidate.
+pub(crate) fn candidate(identity: &str) -> Option<CandidateId> {
+    let allowed = |c: char| if c.is_ascii_alphanumeric() || "._:/@-".contains(c) { c } else { '_' };
+    CandidateId::new(identity.chars().map(allowed).take(CandidateId::MAX_BYTES).collect::<String>())
+        .ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_stay_where_they_can_and_differ_where_they_cannot() {
+        for name in ["nightly", "kube-scheduler", "80807133.tutorial.kubebuilder.io"] {
+            assert_eq!(lease(name), name);
+        }
+        assert_eq!(lease("A"), "a-af63fc4c860222ec", "stored names do not change");
+        let long = "x".repeat(255);
+        let odd = ["a/b", "a_b", "A-b", "a..b", "-a", "/", "..", "a.-b", &long];
+        let leases: std::collections::BTreeSet<_> = odd.map(lease).into();
+        assert_eq!(leases.len(), odd.len());
+        assert!(leases.iter().all(|name| lease(name) == *name), "{leases:?}");
+    }
+
+    #[test]
+    fn a_prefix_sees_its_own_elections_alone() {
+        let name = ElectionName::new("eu/x").unwrap();
+        assert_eq!(election("shop", &full("shop", &name)), Some(name.clone()));
+        assert_eq!(election("shop", &full("shop-eu", &name)), None);
+    }
+}

@@ -1,0 +1,286 @@
+//! A Lease as JSON: what it means, and how it is changed.
+
+use core::time::Duration;
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use serde_json::{Value as Json, json};
+use tenure_core::{
+    ElectionName, Incarnation, Leader, SessionId, Token, Value, WallTime,
+    backend::{
+        Record, Slot,
+        judge::{Edit, Estate, Holder, Lease, SLACK},
+    },
+    timing::Ttl,
+};
+
+use crate::names;
+
+/// A Lease as the API server gave it.
+pub(crate) type Document = Arc<Json>;
+
+const ELECTION: &str = "tenure/election";
+pub(crate) const TOKEN: &str = "tenure/token";
+/// `leaseTransitions` when the token was granted. Each one since then was another elector's.
+const TRANSITIONS: &str = "tenure/transitions";
+const RECORD: &str = "tenure/record";
+const NEXT: &str = "tenure/next";
+const SLOT: &str = "tenure/slot";
+
+/// The holder of a Lease that was made in the place of a deleted one. Other electors need a name to wait.
+const NAMELESS: &str = "tenure-waits-out-a-deleted-lease";
+/// By how much clocks may differ before a living holder is shown as gone, until its next renewal.
+const SKEW: Duration = Duration::from_secs(5);
+
+pub(crate) fn annotation<'a>(object: &'a Json, name: &str) -> Option<&'a str> {
+    object["metadata"]["annotations"][name].as_str()
+}
+
+/// The name of the election that a Lease holds, with its prefix.
+pub(crate) fn full_name(lease: &Json) -> &str {
+    let name = lease["metadata"]["name"].as_str().unwrap_or_default();
+    // A Lease that was copied under another name has the annotations of the first.
+    annotation(lease, ELECTION).filter(|full| names::lease(full) == name).unwrap_or(name)
+}
+
+/// What a Lease says. `date` is the API server's time of day.
+pub(crate) fn read(
+    object: Json,
+    election: &ElectionName,
+    date: Option<Timestamp>,
+) -> Result<Lease<Document>, String> {
+    let (about, spec) = (&object["metadata"], &object["spec"]);
+    let version = about["resourceVersion"].as_str().and_then(|version| version.parse().ok());
+    let version =
+        version.ok_or("a Lease has a resourceVersion that is no number, so it gives no tokens")?;
+    let number = |name| annotation(&object, name).and_then(|text| text.parse::<i64>().ok());
+    let granted = number(TOKEN).and_then(|token| u64::try_from(token).ok()).unwrap_or(0);
+    let strangers = transitions(&object).saturating_sub(number(TRANSITIONS).unwrap_or(-1));
+    let token = Token::new(granted.saturating_add(u64::try_from(strangers).unwrap_or(0)));
+    let holder = holder(&object, token, strangers == 0);
+    // The holder's clock has written the one, and an API server's the others.
+    let managers = about["managedFields"].as_array().into_iter().flatten();
+    let written = managers.map(|it| &it["time"]).chain([&spec["renewTime"]]).filter_map(time).max();
+    let age =
+        date.zip(written).and_then(|(date, written)| date.duration_since(written).try_into().ok());
+    Ok(Lease {
+        object: about["uid"].to_string(),
+        version,
+        stamp: spec.to_string(),
+        holder,
+        token,
+        slot: annotation(&object, SLOT).and_then(|text| Slot::from_text(election, text)),
+        looks_abandoned: age.is_some_and(|age: Duration| age > stated(&object).get() + SKEW),
+        document: Arc::new(object),
+    })
+}
+
+/// `is_ours`: no other elector has held it since the annotations were written.
+fn holder(object: &Json, token: Token, is_ours: bool) -> Holder {
+    let spec = &object["spec"];
+    let identity = spec["holderIdentity"].as_str().unwrap_or_default();
+    let since =
+        time(&spec["acquireTime"]).and_then(|time| u64::try_from(time.as_microsecond()).ok());
+    let since = WallTime::from_micros(since.unwrap_or(0));
+    let record = annotation(object, RECORD).filter(|_| is_ours);
+    let record = record.and_then(|text| serde_json::from_str::<Record>(text).ok());
+    let own = record.map(|record| (record.session(), record.leader(token, since)));
+    match (own, names::candidate(identity)) {
+        (Some((session, leader)), _) if identity == identity_of(leader.id.as_str(), session) => {
+            Holder::Candidate(session, leader)
+        }
+        // A release takes the record out. So somebody else has changed the holder, who does not know yet.
+        (Some((_, leader)), None) => Holder::Nameless(leader.ttl.get()),
+        _ if identity == NAMELESS => Holder::Nameless(stated(object).get()),
+        (own, Some(id)) => {
+            let process = Incarnation::from_random(names::hash(identity));
+            let ttl = own.map_or(Ttl::MIN, |(_, leader)| leader.ttl).max(stated(object));
+            let leader = Leader { id, value: Value::default(), token, ttl, since };
+            Holder::Stranger(SessionId { process, number: 0 }, leader)
+        }
+        (None, None) => {
+            let next = annotation(object, NEXT).filter(|_| is_ours);
+            Holder::Nobody(next.and_then(|next| next.parse().ok()))
+        }
+    }
+}
+
+/// Differs at each start: client-go leads on at once where it finds its own identity.
+fn identity_of(id: &str, session: SessionId) -> String {
+    format!("{id}_{:016x}.{}", session.process.get(), session.number)
+}
+
+fn transitions(object: &Json) -> i64 {
+    object["spec"]["leaseTransitions"].as_i64().unwrap_or(0)
+}
+
+fn stated(object: &Json) -> Ttl {
+    let seconds = object["spec"]["leaseDurationSeconds"].as_u64().unwrap_or(15);
+    Ttl::new(Duration::from_secs(seconds.max(1))).unwrap_or(Ttl::MAX)
+}
+
+fn seconds_to_state(believed: Duration) -> Json {
+    json!((believed + SLACK).as_millis().div_ceil(1_000))
+}
+
+fn time(text: &Json) -> Option<Timestamp> {
+    text.as_str()?.parse().ok()
+}
+
+/// With the six decimals that the API server demands.
+pub(crate) fn time_text(time: WallTime) -> String {
+    let time =
+        i64::try_from(time.as_micros()).ok().and_then(|it| Timestamp::from_microsecond(it).ok());
+    format!("{:.6}", time.unwrap_or_default())
+}
+
+/// A Lease that is to be made.
+pub(crate) fn new(full: &str, estate: &Estate, now: WallTime) -> Json {
+    let mut object = json!({
+        "apiVersion": "coordination.k8s.io/v1",
+        "kind": "Lease",
+        "metadata": {"name": names::lease(full), "annotations": {ELECTION: full}},
+        "spec": {},
+    });
+    if estate.token != Token::default() {
+        annotate(&mut object, TOKEN, Some(estate.token.to_string()));
+    }
+    annotate(&mut object, SLOT, estate.slot.as_ref().map(Slot::to_text));
+    if let Some(length) = estate.held_for {
+        object["spec"] = json!({
+            "holderIdentity": NAMELESS,
+            "leaseDurationSeconds": seconds_to_state(length),
+            "renewTime": time_text(now),
+        });
+    }
+    object
+}
+
+/// The Lease with a change. It keeps `resourceVersion`, which makes the write conditional, and
+/// `uid`, without which the write would bring a deleted Lease back.
+pub(crate) fn edited(
+    before: &Json,
+    full: &str,
+    edit: &Edit,
+    now: WallTime,
+) -> Result<Json, String> {
+    let (mut object, now) = (before.clone(), json!(time_text(now)));
+    match edit {
+        Edit::Grant(..) if before["spec"]["strategy"].is_string() => {
+            return Err(format!(
+                "the Lease {} has a spec.strategy, so the API server chooses its holder \
+                 (coordinated leader election): give the election another name",
+                names::lease(full)
+            ));
+        }
+        Edit::Grant(bid, token) => {
+            let is_first = before["spec"]["acquireTime"].is_null();
+            // The field has 32 bits.
+            let count = (transitions(before) + i64::from(!is_first)) % i64::from(i32::MAX);
+            let spec = &mut object["spec"];
+            spec["holderIdentity"] = json!(identity_of(bid.candidate.as_str(), bid.session));
+            spec["leaseDurationSeconds"] = seconds_to_state(bid.ttl.get());
+            spec["leaseTransitions"] = json!(count);
+            (spec["acquireTime"], spec["renewTime"]) = (now.clone(), now);
+            annotate(&mut object, ELECTION, Some(full.to_owned()));
+            annotate(&mut object, TOKEN, Some(token.to_string()));
+            annotate(&mut object, TRANSITIONS, Some(count.to_string()));
+            annotate(&mut object, RECORD, Some(json!(Record::of(bid, None)).to_string()));
+            annotate(&mut object, NEXT, None);
+        }
+        Edit::Renew => object["spec"]["renewTime"] = now,
+        Edit::Release(successor) => {
+            let spec = &mut object["spec"];
+            // As client-go releases.
+            (spec["holderIdentity"], spec["leaseDurationSeconds"]) = (json!(""), json!(1));
+            spec["renewTime"] = now;
+            annotate(&mut object, RECORD, None);
+            annotate(&mut object, NEXT, successor.as_ref().map(ToString::to_string));
+        }
+        Edit::Slot(slot) => annotate(&mut object, SLOT, Some(slot.to_text())),
+    }
+    Ok(object)
+}
+
+pub(crate) fn annotate(object: &mut Json, name: &str, text: Option<String>) {
+    let all = &mut object["metadata"]["annotations"];
+    match text {
+        Some(text) => all[name] = json!(text),
+        None => drop(all.as_object_mut().map(|all| all.remove(name))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_core::backend::Bid;
+
+    use super::*;
+
+    const NOON: u64 = 1_798_200_000_000_000;
+
+    fn meaning(object: &Json, seconds_later: i64) -> Lease<Document> {
+        let mut object = object.clone();
+        object["metadata"]["resourceVersion"] = json!("50");
+        let date = Timestamp::from_second(1_798_200_000 + seconds_later).ok();
+        read(object, &"x".parse().unwrap(), date).unwrap()
+    }
+
+    fn held() -> Json {
+        let bid = Bid {
+            session: SessionId { process: Incarnation::from_random(0xabc), number: 2 },
+            election: "x".parse().unwrap(),
+            candidate: "me".parse().unwrap(),
+            value: "10.0.0.1".parse().unwrap(),
+            ttl: Ttl::ON_KUBERNETES,
+        };
+        let now = WallTime::from_micros(NOON);
+        edited(&new("x", &Estate::default(), now), "x", &Edit::Grant(bid, Token::new(40)), now)
+            .unwrap()
+    }
+
+    /// Later releases must read this, and share the Lease with those that write it.
+    #[test]
+    fn the_stored_form() {
+        let stored = json!({
+            "apiVersion": "coordination.k8s.io/v1",
+            "kind": "Lease",
+            "metadata": {"name": "x", "annotations": {
+                "tenure/election": "x",
+                "tenure/token": "40",
+                "tenure/transitions": "0",
+                "tenure/record":
+                    r#"{"id":"me","process":2748,"session":2,"ttl_ms":14000,"value":"10.0.0.1"}"#,
+            }},
+            "spec": {
+                "holderIdentity": "me_0000000000000abc.2",
+                "leaseDurationSeconds": 15,
+                "leaseTransitions": 0,
+                "acquireTime": "2026-12-25T12:00:00.000000Z",
+                "renewTime": "2026-12-25T12:00:00.000000Z",
+            },
+        });
+        assert_eq!(held(), stored);
+        let Holder::Candidate(_, leader) = meaning(&stored, 0).holder else { panic!() };
+        assert_eq!((leader.token.get(), leader.since.as_micros()), (40, NOON));
+    }
+
+    #[test]
+    fn a_record_counts_only_for_its_own_holder() {
+        let mut object = held();
+        object["spec"]["holderIdentity"] = json!("");
+        assert_eq!(meaning(&object, 0).holder, Holder::Nameless(Ttl::ON_KUBERNETES.get()));
+        object["spec"]["leaseTransitions"] = json!(2);
+        assert_eq!(meaning(&object, 0).holder, Holder::Nobody(None), "client-go has released");
+        object["spec"]["holderIdentity"] = json!("pod 7");
+        let Holder::Stranger(_, leader) = meaning(&object, 0).holder else { panic!() };
+        assert_eq!((leader.id.as_str(), leader.token.get()), ("pod_7", 42));
+    }
+
+    #[test]
+    fn it_looks_abandoned_only_by_both_clocks() {
+        let mut object = held();
+        assert!(!meaning(&object, 20).looks_abandoned && meaning(&object, 21).looks_abandoned);
+        object["metadata"]["managedFields"] = json!([{"time": "2026-12-25T12:00:20Z"}]);
+        assert!(!meaning(&object, 21).looks_abandoned);
+    }
+}

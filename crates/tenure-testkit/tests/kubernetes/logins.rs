@@ -1,0 +1,132 @@
+//! The ways to log in, and credentials that run out under a leader.
+
+use std::{fs, os::unix::fs::PermissionsExt, process::Command, time::Duration};
+
+use serde_json::{Value, json};
+use tenure::Elector;
+use tenure_testkit::servers::Kubernetes;
+
+use crate::{candidate, leads_on, until};
+
+fn shell(server: &Kubernetes, line: &str) -> String {
+    let output = Command::new("sh").args(["-ec", line]).current_dir(server.dir()).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn plugin(server: &Kubernetes, name: &str, line: &str) -> Value {
+    let path = server.dir().join(name);
+    fs::write(&path, format!("#!/bin/sh -e\ncd \"${{0%/*}}\"\n{line}\n")).unwrap();
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
+    json!({"exec": {
+        "apiVersion": "client.authentication.k8s.io/v1",
+        "command": format!("./{name}"),
+        "args": ["one two"],
+        "env": [{"name": "GREETING", "value": "hello"}],
+        "provideClusterInfo": true,
+    }})
+}
+
+/// Whether this user can list Leases, or why not.
+#[tokio::main(flavor = "current_thread")]
+async fn tried(server: &Kubernetes, cluster: &Value, user: &Value) -> Result<(), String> {
+    let mut cluster = cluster.clone();
+    cluster["server"] = json!(format!("https://127.0.0.1:{}", server.port()));
+    let url = server.url_at("tried", &cluster, user).unwrap();
+    let elector = Elector::connect(&url).await.map_err(|error| error.to_string())?;
+    elector.elections("").await.map(drop).map_err(|error| error.to_string())
+}
+
+#[test]
+fn logins_at_an_api_server() {
+    let server = Kubernetes::start().unwrap();
+    every_form_logs_in_or_says_why_not(&server);
+    a_leader_outlives_its_token(&server);
+}
+
+fn every_form_logs_in_or_says_why_not(server: &Kubernetes) {
+    // As the manual of Kubernetes makes one.
+    shell(
+        server,
+        "openssl req -newkey rsa:2048 -nodes -keyout me.key -subj /O=system:masters/CN=me |
+         openssl x509 -req -CA issuer.crt -CAkey issuer.key -set_serial 1 -out me.crt",
+    );
+    let data = |file: &str| shell(server, &format!("base64 {file}"));
+    let text = |file: &str| fs::read_to_string(server.dir().join(file)).unwrap();
+    let printed = json!({"status": {"clientCertificateData": text("me.crt"), "clientKeyData": text("me.key")}});
+    fs::write(server.dir().join("printed"), printed.to_string()).unwrap();
+    fs::write(server.dir().join("saved"), format!("\u{feff}{}\r\n", Kubernetes::ADMIN)).unwrap();
+    let checks =
+        r#"[ "$1 $GREETING" = "one two hello" ]; echo "$KUBERNETES_EXEC_INFO" | grep -q 127.0.0.1"#;
+    let (trusted, admin) = (
+        json!({"certificate-authority": "certs/apiserver.crt"}),
+        json!({"token": Kubernetes::ADMIN}),
+    );
+    for (cluster, user) in [
+        (&trusted, json!({"client-certificate": "me.crt", "client-key": "me.key"})),
+        (
+            &json!({"certificate-authority-data": data("certs/apiserver.crt"), "tls-server-name": "kubernetes"}),
+            json!({"client-certificate-data": data("me.crt"), "client-key-data": data("me.key")}),
+        ),
+        (&json!({"insecure-skip-tls-verify": true}), json!({"tokenFile": "saved"})),
+        (&trusted, plugin(server, "certificate", &format!("{checks}; cat printed"))),
+    ] {
+        assert_eq!(tried(server, cluster, &user), Ok(()), "{user}");
+    }
+    let missing = json!({"exec": {"apiVersion": "v1", "command": "no-such-plugin", "installHint": "ask Ann"}});
+    for (cluster, user, told) in [
+        (&json!({"certificate-authority": "issuer.crt"}), &admin, "mend certificate-authority"),
+        (
+            &json!({"certificate-authority": "certs/apiserver.crt", "tls-server-name": "x"}),
+            &admin,
+            "tls-server-name",
+        ),
+        (&trusted, &json!({"token": "secret-that-is-wrong"}), "does not accept the context"),
+        (&trusted, &json!({"token": Kubernetes::NOBODY}), "a Role must allow list"),
+        (&trusted, &json!({"tokenFile": "gone"}), "gone cannot be read"),
+        (&trusted, &plugin(server, "fails", "echo secret-of-plugin; exit 3"), "exit status: 3"),
+        (&trusted, &plugin(server, "babbles", "echo secret-of-plugin"), "printed no credentials"),
+        (&trusted, &missing, "ask Ann"),
+    ] {
+        let why = tried(server, cluster, user).unwrap_err();
+        assert!(why.contains(told) && !why.contains("secret-"), "{user}: {why}");
+    }
+}
+
+fn a_leader_outlives_its_token(server: &Kubernetes) {
+    let binding =
+        "create rolebinding all --clusterrole=cluster-admin --group=system:serviceaccounts";
+    server.kubectl(binding, "").unwrap();
+    let rotate = |account: &str| {
+        server.kubectl(&format!("create serviceaccount {account}"), "").unwrap();
+        let token = server.kubectl(&format!("create token {account}"), "").unwrap();
+        fs::write(server.dir().join("next"), &token).unwrap();
+        fs::rename(server.dir().join("next"), server.dir().join("token")).unwrap();
+        token
+    };
+    let old = rotate("old");
+    let prints = r#"printf '{"status": {"token": "%s"%s}}' "$(cat token)" "$end""#;
+    let ends =
+        r#"echo >>calls; end=", \"expirationTimestamp\": \"$(date -u +%FT%TZ -d '4 seconds')\"""#;
+    let users = [
+        ("file", json!({"tokenFile": "token"})),
+        ("rejected", plugin(server, "endless", prints)),
+        ("expiring", plugin(server, "ending", &format!("{ends}; {prints}"))),
+    ];
+    let leaders = users.map(|(name, user)| {
+        let url = server.url_of(name, server.port(), &user).unwrap();
+        let leader = candidate(&url, name, "leader", Duration::from_secs(8));
+        leader.says("elected");
+        (name, leader)
+    });
+    until("a call before the token is rejected", || {
+        fs::read(server.dir().join("calls")).unwrap().len() > 1
+    });
+    rotate("new");
+    server.kubectl("delete serviceaccount old", "").unwrap();
+    until("the old token is rejected", || {
+        let said = server.curl(&old, "/api").output().unwrap().stdout;
+        String::from_utf8_lossy(&said).contains("Unauthorized")
+    });
+    leaders.iter().for_each(|(name, leader)| leads_on(server, name, leader));
+}

@@ -1,0 +1,70 @@
+# Two pods, one of which works. They elect on a Lease, so nothing else has to run. The image is your own, with the
+# program tenure in it:
+#
+#   FROM your-image
+#   COPY --from=tenure:latest /tenure /usr/local/bin/tenure
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: worker
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: worker-elects
+rules:
+  - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [worker], verbs: [get, watch, update]}
+  # Kubernetes cannot limit this one to a name.
+  - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
+  # Only for `kubectl describe lease worker`, which then says who led when.
+  - {apiGroups: [""], resources: [events], verbs: [create]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: worker-elects
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: worker-elects}
+subjects:
+  - {kind: ServiceAccount, name: worker}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: worker
+spec:
+  replicas: 2
+  selector:
+    matchLabels: {app: worker}
+  template:
+    metadata:
+      labels: {app: worker}
+    spec:
+      serviceAccountName: worker
+      containers:
+        - name: worker
+          image: worker:latest
+          command:
+            - tenure
+            - run
+            - worker
+            - --url=k8s://
+            - --on-lost=standby
+            - --http-probes=0.0.0.0:4040
+            - --
+            - sh
+            - -c
+            - while :; do echo "token $TENURE_TOKEN works"; sleep 5; done
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+          ports:
+            - {name: probes, containerPort: 4040}
+          livenessProbe:
+            httpGet: {path: /livez, port: probes}
+          # A pod that waits is ready, too: otherwise a rolling update would never end.
+          readinessProbe:
+            httpGet: {path: /readyz, port: probes}
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}

@@ -1,0 +1,83 @@
+# Two pods that both run their program. A sidecar (Kubernetes 1.29 or later) elects one of them, and the Service sends
+# all traffic there. A sidecar cannot stop the program: that must ask http://127.0.0.1:4040/leader before each piece of
+# work, and gets 200 in the leader's pod and 503 elsewhere.
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: web
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: web-elects
+rules:
+  - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [web], verbs: [get, watch, update]}
+  - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
+  - {apiGroups: [""], resources: [events], verbs: [create]}
+  # Only for --service. The roles admin and edit lack these, so it takes the cluster's administrator to grant them.
+  - {apiGroups: [discovery.k8s.io], resources: [endpointslices], resourceNames: [web-leader], verbs: [get, update]}
+  - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [create]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: web-elects
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: web-elects}
+subjects:
+  - {kind: ServiceAccount, name: web}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: web
+spec:
+  # No selector: the leader writes the endpoints.
+  ports:
+    - {port: 80}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: web
+spec:
+  replicas: 2
+  selector:
+    matchLabels: {app: web}
+  template:
+    metadata:
+      labels: {app: web}
+    spec:
+      serviceAccountName: web
+      initContainers:
+        - name: elector
+          image: tenure:latest
+          # Kubernetes ends it after the program, so the pod resigns when its work has stopped.
+          restartPolicy: Always
+          args:
+            - campaign
+            - web
+            - --url=k8s://
+            - --id=$(POD_NAME)
+            - --service=web:8080
+            - --http-probes=0.0.0.0:4040
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - name: POD_IP
+              valueFrom:
+                fieldRef: {fieldPath: status.podIP}
+          ports:
+            - {name: probes, containerPort: 4040}
+          livenessProbe:
+            httpGet: {path: /livez, port: probes}
+          readinessProbe:
+            httpGet: {path: /readyz, port: probes}
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+      containers:
+        - name: web
+          image: web:latest
+          ports:
+            - {containerPort: 8080}
