@@ -35,6 +35,8 @@ const SEEN_FIRST: &[(Mutant, u64)] = &[
     (Mutant::TwoChangesAtOnce, 14),
     (Mutant::ShortenedAtQuorumFirst, 42),
     (Mutant::LengthenedAtHolderFirst, 46),
+    (Mutant::ResumesWithoutRenewal, 102),
+    (Mutant::FormerPortResigns, 3),
     (Mutant::ForgetsWhomItHeard, 8),
     (Mutant::NeverRepeats, 1),
     (Mutant::RecordOutlivesSession, 2),
