@@ -26,15 +26,17 @@ func now() time.Duration {
 	return time.Duration(t.Nano())
 }
 
-// thisProcess gives the id and the start time by which the kernel can confirm this process.
-func thisProcess() (pid, started string, ok bool) {
+// thisProcess gives the id, the start time and the host by which the kernel can confirm this process.
+func thisProcess() (pid, started, host string, ok bool) {
 	stat, _ := os.ReadFile("/proc/self/stat")
 	// Field 2, the name in parentheses, may hold anything.
 	fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
-	if len(fields) < 20 {
-		return "", "", false
+	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	namespace, err := os.Readlink("/proc/self/ns/pid")
+	if len(fields) < 20 || len(boot) == 0 || err != nil {
+		return "", "", "", false
 	}
-	return strconv.Itoa(os.Getpid()), fields[22-3], true
+	return strconv.Itoa(os.Getpid()), fields[22-3], strings.TrimSpace(string(boot)) + "." + namespace, true
 }
 
 // A killTimer is a timer of the kernel that sends SIGKILL to this process.

@@ -29,7 +29,7 @@ func now() time.Duration {
 	return clock.elapsed
 }
 
-func thisProcess() (pid, started string, ok bool) { return "", "", false }
+func thisProcess() (pid, started, host string, ok bool) { return "", "", "", false }
 
 type killTimer struct{}
 

@@ -149,9 +149,10 @@ func (c *campaign) query(can map[string]bool, terms url.Values) (url.Values, err
 	if c.rank != 0 {
 		query.Set("rank", strconv.FormatUint(c.rank, 10))
 	}
-	if pid, started, ok := thisProcess(); ok && can["pid"] && !c.withoutPID {
+	if pid, started, host, ok := thisProcess(); ok && can["pid"] && !c.withoutPID {
 		query.Set("pid", pid)
 		query.Set("pid_started", started)
+		query.Set("pid_host", host)
 	}
 	if can["hang_ms"] {
 		query.Set("hang_ms", millis(max(c.hang, c.ttl)))

@@ -1,6 +1,6 @@
 /** What a candidate asks of a port. */
 
-import { readFileSync } from 'node:fs';
+import { readFileSync, readlinkSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { threadId } from 'node:worker_threads';
 import { badOption, Refused } from './errors.js';
@@ -16,7 +16,9 @@ function thisProcess(): Record<string, string> {
     // The second field is the program's name, which may hold blanks and brackets.
     const fields = readFileSync('/proc/self/stat', 'latin1').replace(/^.*\) /s, '');
     const started = fields.split(' ')[19];
-    return started ? { pid: String(process.pid), pid_started: started } : {};
+    const boot = readFileSync('/proc/sys/kernel/random/boot_id', 'latin1').trim();
+    const host = `${boot}.${readlinkSync('/proc/self/ns/pid')}`;
+    return started ? { pid: String(process.pid), pid_started: started, pid_host: host } : {};
   } catch {
     return {};
   }

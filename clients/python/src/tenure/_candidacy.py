@@ -233,14 +233,16 @@ async def _abilities(port: Port) -> list[Any]:
     return can if isinstance(can, list) else []
 
 
-def _process() -> dict[str, int]:
+def _process() -> dict[str, object]:
     """This process, as the kernel can confirm it. Nothing where there is no /proc."""
     try:
         with open("/proc/self/stat", "rb") as file:
             started = int(file.read().rpartition(b")")[2].split()[19])
+        with open("/proc/sys/kernel/random/boot_id", "rb") as file:
+            host = f"{file.read().decode().strip()}.{os.readlink('/proc/self/ns/pid')}"
     except (OSError, ValueError, IndexError):
         return {}
-    return {"pid": os.getpid(), "pid_started": started}
+    return {"pid": os.getpid(), "pid_started": started, "pid_host": host}
 
 
 def _count(fields: dict[str, Any], name: str) -> int | None:

@@ -1,4 +1,4 @@
-//! From the program of the first release to this one and back, one process after another, while
+//! From the program of a release to this one and back, one process after another, while
 //! everything works. `cargo xtask released` provides the old program and plays this.
 
 use std::{
@@ -165,6 +165,11 @@ fn five_nodes_are_upgraded_and_back_while_they_work() {
     let mut cluster = plan.start();
     let (url, journal, dir) = (cluster.url(), cluster.journal.clone(), cluster.path().to_owned());
 
+    // The nodes of the first release name no version.
+    let status = cluster.tenure_at("n1", "cluster status --json").run().out;
+    let version = serde_json::from_str::<Value>(&status).unwrap()["version"].as_u64();
+    let version = version.unwrap_or_default().max(1);
+
     // One of the old program leads through all of it; an old and a new one wait.
     let candidate = |id: &str, program: &Path| {
         let mut command = program_at(program);
@@ -181,12 +186,16 @@ fn five_nodes_are_upgraded_and_back_while_they_work() {
     let four = ["n1", "n2", "n3", "n4"];
     replace(&mut cluster, &four, today);
     instances.pass_on(today, false);
-    has_version(&cluster, &[String::from("n1")], 1);
+    has_version(&cluster, &[String::from("n1")], version);
     replace(&mut cluster, &four, &old);
     instances.pass_on(&old, false);
     replace(&mut cluster, &["n5", "n4", "n3", "n2", "n1"], today);
     instances.pass_on(today, false);
     has_version(&cluster, &cluster.names(), 2);
+    if version == 2 {
+        replace(&mut cluster, &["n1", "n2", "n3", "n4", "n5"], &old);
+        instances.pass_on(&old, false);
+    }
 
     println!("{} elections meanwhile", load.end());
     let lines = journal.lines();
@@ -196,6 +205,9 @@ fn five_nodes_are_upgraded_and_back_while_they_work() {
     instances.end();
     drop((leader, waiting));
 
+    if version == 2 {
+        return;
+    }
     // No way back any more: the old program says so, and harms nothing.
     cluster.terminate("n1", Signal::TERM);
     cluster.plan.program = Some(old);

@@ -1,8 +1,10 @@
 //! What the packages for other languages ask of a port: see `internals/clients.md`.
 
 use std::{
+    fs,
     io::{BufRead, BufReader, Read, Write},
     net::TcpStream,
+    os::unix::fs::PermissionsExt,
     process::Command,
     sync::Arc,
     time::{Duration, Instant},
@@ -10,6 +12,7 @@ use std::{
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use tenure_quorum::transport::this_host;
 use tenure_testkit::servers::Redis;
 
 use crate::support::{
@@ -109,9 +112,10 @@ fn leader(web: &Web) -> Value {
 }
 
 fn own_pid() -> String {
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
+    let stat = fs::read_to_string("/proc/self/stat").unwrap();
     let started = stat.rsplit_once(')').unwrap().1.split_whitespace().nth(19).unwrap();
-    format!("pid={}&pid_started={started}", std::process::id())
+    let tenure_quorum::wire::Host { boot, pid_namespace, pid } = this_host();
+    format!("pid={pid}&pid_started={started}&pid_host={boot}.pid:%5B{pid_namespace}%5D")
 }
 
 #[test]
@@ -125,6 +129,7 @@ fn only_the_process_that_holds_the_connection_is_watched_and_may_be_busy() {
         ("a", own_pid(), "process", 900_000),
         ("b", format!("pid={pid}&pid_started=1"), "lease", 600_000),
         ("c", format!("pid={parent}"), "lease", 600_000),
+        ("f", own_pid().replace("pid_host=", "pid_host=x"), "lease", 600_000),
         ("d", String::from("pid=-1"), "lease", 600_000),
         ("e", format!("ends=lease&{}", own_pid()), "lease", 600_000),
     ] {
@@ -292,6 +297,35 @@ fn a_tenure_outlives_the_agent_in_front_of_a_quorum() {
     assert_eq!(process.exit_code(), 0);
     let (_process, web) = agent(&cluster.url(), cluster.path());
     assert_eq!(Client::resume(&web, "a", &tenure.1).unwrap().leads(), tenure);
+}
+
+/// The packaged node has a user of its own, and may not see which files a program has open.
+#[test]
+fn a_port_of_another_user_watches_the_process_that_is_named_in_full() {
+    if !rustix::process::geteuid().is_root() {
+        return crate::support::cannot("only root can be another user");
+    }
+    let (cluster, dir) = (cluster(1), tempfile::tempdir().unwrap());
+    let (copy, http) = (dir.path().join("tenure"), free_address());
+    fs::copy(env!("CARGO_BIN_EXE_tenure"), &copy).unwrap();
+    fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o755)).unwrap();
+    let mut command = Command::new("setpriv");
+    command.args(["--reuid=3001", "--regid=3001", "--clear-groups"]).arg(copy).current_dir("/");
+    let url = format!("tenure://{}", cluster.address("n1"));
+    command.args(["agent", "--json", "--url", &url, "--http", &http]);
+    let heard = Arc::new(Journal::default());
+    let _agent = Process::start("agent", command, &dir.path().join("log"), &heard);
+    heard.wait(0, "its port", |line| line.event == "agent_started");
+    let (web, whole) = (Web::at(&http), own_pid());
+    web.becomes("/readyz", 200);
+    for (id, claim, ends) in [
+        ("a", whole.clone(), "process"),
+        ("b", whole.replace("pid_host=", "pid_host=x"), "lease"),
+        ("c", whole.replace("pid_started=", "pid_started=1"), "lease"),
+        ("d", whole.split("&pid_host").next().unwrap().to_owned(), "lease"),
+    ] {
+        assert_eq!(Client::contend(&web, id, &format!("{LONG}&{claim}")).terms["ends"], ends);
+    }
 }
 
 #[test]

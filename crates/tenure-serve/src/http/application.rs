@@ -21,7 +21,7 @@ const TIMEOUTS: u32 = 3;
 /// Longest `hang_ms` and `wait_ms`.
 const LONGEST: Duration = Duration::from_secs(24 * 60 * 60);
 
-const PARAMETERS: [&str; 13] = [
+const PARAMETERS: [&str; 14] = [
     "ttl_ms",
     "value",
     "priority",
@@ -30,6 +30,7 @@ const PARAMETERS: [&str; 13] = [
     "checks",
     "pid",
     "pid_started",
+    "pid_host",
     "hang_ms",
     "wait_ms",
     "slot",
@@ -163,8 +164,9 @@ async fn lease(state: &State, asked: &Target) -> Result<Ttl, Problem> {
 /// The process with which the client's work ends, if this port can watch it.
 async fn process(asked: &Target, caller: Caller) -> Result<Option<Process>, Problem> {
     let started = asked.value("pid_started")?;
-    let claim = asked.value("pid")?.map(|pid| Claim { pid, started });
-    let find = || Process::of(caller.other, caller.own, claim);
+    let host = asked.text("pid_host").map(str::to_owned);
+    let claim = asked.value("pid")?.map(|pid| Claim { pid, started, host });
+    let find = || Process::of(caller.other, caller.own, claim.clone());
     match asked.text("ends") {
         None if claim.is_some() => Ok(find().await.ok()),
         None | Some("lease") => Ok(None),

@@ -6,7 +6,7 @@ use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     process::{Pid, PidfdFlags, pidfd_open},
 };
-use tenure_quorum::transport::SocketOwner;
+use tenure_quorum::transport::{SocketOwner, this_host};
 use tokio::io::{Interest, unix::AsyncFd};
 
 /// A process, whatever becomes of its number.
@@ -15,11 +15,13 @@ pub(super) struct Process(AsyncFd<OwnedFd>);
 
 /// Which process a client says that it is. A proxy has another number, and if it has the same one on
 /// another machine, it was started at another time.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(super) struct Claim {
     pub(super) pid: i32,
     /// Ticks from the start of its machine to its own.
     pub(super) started: Option<u64>,
+    /// Its machine's boot id, a dot, and its pid namespace as `/proc/self/ns/pid` names it.
+    pub(super) host: Option<String>,
 }
 
 impl Process {
@@ -65,13 +67,20 @@ fn is_dead(process: &OwnedFd) -> bool {
 fn find(other: SocketAddr, own: SocketAddr, claim: Option<Claim>) -> Result<OwnedFd, String> {
     let owner = SocketOwner::of(other, own).ok_or("it is not on this machine")?;
     let link = PathBuf::from(format!("socket:[{}]", owner.inode));
-    let Claim { pid, started } = match claim {
+    let Claim { pid, started, host } = match claim {
         Some(claim) => claim,
-        None => Claim { pid: only_holder(&link)?, started: None },
+        None => Claim { pid: only_holder(&link)?, started: None, host: None },
     };
     let number = Pid::from_raw(pid.max(0)).ok_or("it has no number")?;
     let handle = pidfd_open(number, PidfdFlags::empty()).map_err(|error| error.to_string())?;
-    let is_it = holds(pid, &link) && started.is_none_or(|started| start_of(pid) == Some(started));
+    let here = this_host();
+    let is_here = host.map(|host| host == format!("{}.pid:[{}]", here.boot, here.pid_namespace));
+    let is_that_start = started.map(|started| start_of(pid) == Some(started));
+    let is_it = match fs::read_dir(format!("/proc/{pid}/fd")) {
+        // The files of another user are hidden. Machine, namespace, number and start name one process.
+        Err(_) => is_here == Some(true) && is_that_start == Some(true),
+        Ok(_) => is_here != Some(false) && is_that_start != Some(false) && holds(pid, &link),
+    };
     // While the process lives, its number belongs to no other.
     match is_it && !is_dead(&handle) {
         true => Ok(handle),

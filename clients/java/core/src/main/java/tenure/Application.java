@@ -36,9 +36,10 @@ record Application(String election, String id, Options options, boolean once, St
         } else {
             query.remove("hang_ms");
         }
-        if (can.contains("pid") && options.sendsPid() && ThisProcess.STARTED != null) {
+        if (can.contains("pid") && options.sendsPid() && ThisProcess.STARTED != null && ThisProcess.HOST != null) {
             query.put("pid", Long.toString(ThisProcess.PID));
             query.put("pid_started", ThisProcess.STARTED);
+            query.put("pid_host", ThisProcess.HOST);
         }
         if (key != null || !once) {
             query.remove("wait_ms");

@@ -11,6 +11,8 @@ final class ThisProcess {
     static final long PID = ProcessHandle.current().pid();
     /** Tells it from earlier processes with its number; null where there is no {@code /proc}. */
     static final String STARTED = started();
+    /** Its machine and pid namespace; null where there is no {@code /proc}. */
+    static final String HOST = host();
 
     private ThisProcess() {}
 
@@ -33,6 +35,15 @@ final class ThisProcess {
                 ? new String[0]
                 : stat.substring(stat.lastIndexOf(')') + 1).strip().split(" ");
         return fields.length > 19 ? fields[19] : null;
+    }
+
+    private static String host() {
+        String boot = proc("sys/kernel/random/boot_id");
+        try {
+            return boot == null ? null : boot.strip() + "." + Files.readSymbolicLink(Path.of("/proc/self/ns/pid"));
+        } catch (IOException e) {
+            return null;
+        }
     }
 
     private static String proc(String name) {
