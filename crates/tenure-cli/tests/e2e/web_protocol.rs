@@ -212,6 +212,11 @@ fn who_does_not_wait_is_told_so_and_a_slot_is_taken_once() {
     let mut second = attempt("b", "slot=2026-12-25T11").unwrap();
     let (token, _) = second.leads();
     std::thread::scope(|scope| {
+        // Regression: one that had left was elected later, and took its slot along.
+        let leaves = scope.spawn(|| attempt("c", "wait_ms=600000&slot=z").err().unwrap());
+        until("c", || (web.get("/v1/elections/jobs").ok()["candidates"] == 2).then_some(()));
+        web.ask(&format!("DELETE {PATH}/c"), "", "").ok();
+        assert_eq!(leaves.join().unwrap(), "not_elected");
         let waits = scope.spawn(|| attempt("c", "wait_ms=600000").unwrap().leads());
         until("c", || (web.get("/v1/elections/jobs").ok()["candidates"] == 2).then_some(()));
         second.release(token);
@@ -250,6 +255,30 @@ fn a_tenure_goes_on_at_every_kind_of_port_and_ends_by_its_clients_word() {
     assert_eq!(leader(&client.web), tenure.0);
     client.release(tenure.0);
     assert!(next.leads().0 > tenure.0);
+}
+
+/// Regression: a port promised the lease that a damaged key named, and gave a tenure that it was about to resume
+/// up for a `DELETE` without a token.
+#[test]
+fn a_port_takes_nobodys_word_for_the_tenure_that_it_resumes() {
+    let mut cluster = cluster(3);
+    let (one, other) = (Web::of(&cluster, "n1"), Web::of(&cluster, "n2"));
+    let mut first = Client::contend(&one, "a", &format!("{LONG}&resumable=true"));
+    let (token, key) = first.leads();
+    assert_eq!(Client::resume(&other, "a", &format!("{key}0")).err().unwrap(), "bad_request");
+    for name in ["n1", "n3"] {
+        cluster.pause(name);
+    }
+    let waits = other.send(&format!("PUT {PATH}/a?checks=true&resume={key}"), "", "");
+    let answer = until("a candidate", || {
+        Some(other.ask(&format!("DELETE {PATH}/a"), "", "")).filter(|page| page.status != 404)
+    });
+    assert_eq!(answer.problem(409), "token_changed");
+    drop(waits);
+    for name in ["n1", "n3"] {
+        cluster.go_on(name);
+    }
+    assert_eq!(Client::resume(&other, "a", &key).unwrap().leads().0, token);
 }
 
 /// The first port would release the tenure when its own last promise has passed.

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use hyper::StatusCode;
-use tenure::{Campaign, Error, Leadership, Loss, Lost, Taken};
+use tenure::{Campaign, Elector, Error, Leadership, Loss, Lost, Taken, Ticket};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{
     application::Application,
-    candidates::{FAREWELL, LOOK},
+    candidates::{FAREWELL, LOOK, Registration},
     problem::Problem,
 };
 
@@ -19,9 +19,14 @@ const FIRST_WORD: Duration = Duration::from_secs(5);
 pub(super) async fn begin(
     mut campaign: Campaign,
     wanted: &Application,
+    shared: &Registration,
+    elector: &Elector,
 ) -> Result<(Campaign, Option<Leadership>), Problem> {
     let begun = Instant::now();
     let first = first_word(&mut campaign).await?;
+    if let Some(ticket) = wanted.ticket {
+        compare(ticket, wanted, elector).await?;
+    }
     let Some(wait) = wanted.wait else { return Ok((campaign, first)) };
     let leads = async {
         let leadership = match first {
@@ -33,7 +38,12 @@ pub(super) async fn begin(
         };
         take_slot(&leadership, wanted).await.map(|()| leadership)
     };
-    match leads.await {
+    let leads = tokio::select! {
+        biased;
+        () = shared.stopped(wanted.process.as_ref()) => Err(not_elected(wanted)),
+        leads = leads => leads,
+    };
+    match leads {
         Ok(leadership) => Ok((campaign, Some(leadership))),
         Err(problem) => {
             // The client may try again at once, under the same id.
@@ -55,6 +65,24 @@ async fn first_word(campaign: &mut Campaign) -> Result<Option<Leadership>, Probl
         return Ok(None);
     }
     Err(Problem::no_quorum(format!("no answer to the campaign within {FIRST_WORD:?}")))
+}
+
+/// A ticket that names a longer lease than its session has would make this port promise too much.
+async fn compare(ticket: Ticket, wanted: &Application, elector: &Elector) -> Result<(), Problem> {
+    let seen = timeout(FIRST_WORD, elector.leader(wanted.election.as_str())).await;
+    let seen = seen.ok().and_then(Result::ok);
+    match seen.as_ref().and_then(|seen| seen.view.leader()).filter(|it| it.token == ticket.token) {
+        Some(leader) if leader.ttl == ticket.ttl => Ok(()),
+        Some(_) => {
+            let why = "it names another lease than its tenure has";
+            Err(Problem::bad(
+                "the request names no key of a tenure",
+                why,
+                "send the key as a check gave it",
+            ))
+        }
+        None => Err(Problem::no_quorum("this node does not show that tenure just now")),
+    }
 }
 
 async fn take_slot(leadership: &Leadership, wanted: &Application) -> Result<(), Problem> {

@@ -74,7 +74,7 @@ pub(super) async fn contend(
         .rank(wanted.rank)
         .start()
         .map_err(|error| failed(&error))?;
-    let (campaign, first) = begin(campaign, &wanted).await.map_err(refused)?;
+    let (campaign, first) = begin(campaign, &wanted, &shared, &elector).await.map_err(refused)?;
     {
         let mut known = shared.lock();
         // Before the answer begins, the client has nothing to check.
@@ -272,21 +272,10 @@ impl Contest {
         };
         tokio::select! {
             biased;
-            () = stopped(&self.wanted, &self.shared) => true,
+            () = self.shared.stopped(self.wanted.process.as_ref()) => true,
             () = self.shared.replace.notified() => false,
             () = over => false,
         }
-    }
-}
-
-/// Ends when the client says that its work has stopped, or the process dies with which that ends.
-async fn stopped(wanted: &Application, shared: &Registration) {
-    match &wanted.process {
-        Some(process) => tokio::select! {
-            () = process.death() => {}
-            () = shared.stop.notified() => {}
-        },
-        None => shared.stop.notified().await,
     }
 }
 
@@ -310,7 +299,7 @@ async fn ended(wanted: &Application, shared: &Registration, lines: &mut Lines) -
     };
     tokio::select! {
         biased;
-        () = stopped(wanted, shared) => Wakeup::Stopped,
+        () = shared.stopped(wanted.process.as_ref()) => Wakeup::Stopped,
         () = shared.replace.notified() => Wakeup::Replaced,
         () = lines.gone() => Wakeup::Gone,
         () = silent => Wakeup::Silent,

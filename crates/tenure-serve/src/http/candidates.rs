@@ -17,7 +17,7 @@ use tenure_core::{
 use tenure_quorum::clock;
 use tokio::sync::Notify;
 
-use super::{leads::OwnTenure, problem::Problem};
+use super::{leads::OwnTenure, problem::Problem, process::Process};
 use crate::json::millis;
 
 /// Pause between two looks whether the quorum has spoken, or an id is free.
@@ -31,7 +31,7 @@ pub(super) const FAREWELL: Duration = Duration::from_secs(1);
 pub(super) struct Registration {
     known: Mutex<Standing>,
     /// The client said that its work has stopped.
-    pub(super) stop: Notify,
+    stop: Notify,
     /// The client has come again with the ticket of this tenure.
     pub(super) replace: Notify,
 }
@@ -69,6 +69,17 @@ pub(super) struct Candidates(Mutex<BTreeMap<(ElectionName, CandidateId), Arc<Reg
 impl Registration {
     pub(super) fn lock(&self) -> MutexGuard<'_, Standing> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Ends when the client says that its work has stopped, or the process dies with which that ends.
+    pub(super) async fn stopped(&self, process: Option<&Process>) {
+        match process {
+            Some(process) => tokio::select! {
+                () = process.death() => {}
+                () = self.stop.notified() => {}
+            },
+            None => self.stop.notified().await,
+        }
     }
 
     /// The tenure that lasts, and until when; from now on the client may believe that.
@@ -208,7 +219,8 @@ impl Candidates {
     ) -> Result<Value, Problem> {
         let shared = self.find(election, id)?;
         let mut known = shared.lock();
-        let held = known.lead.as_ref().map(Lead::token);
+        // A tenure that is being resumed has no handle yet.
+        let held = known.lead.as_ref().map(Lead::token).or(known.ticket.map(|it| it.token));
         if held != token {
             let held = held.map_or_else(|| String::from("none"), |held| held.to_string());
             return Err(Problem::new(
