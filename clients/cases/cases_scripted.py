@@ -164,3 +164,46 @@ def released(stage: Stage) -> None:
     sent = {name for query in port.queries("PUT") for name in query}
     unknown = sent - {"checks", "ttl_ms", "value", "priority", "rank"}
     expect(not unknown, f"a has sent {sorted(unknown)}, which such a port refuses")
+
+
+@case(16, "a release names no token that only a check has shown")
+def twin(stage: Stage) -> None:
+    """The port has let `a` go unnoticed, and another process leads under its id."""
+    port = Scripted(stage, SHORT)
+
+    def waits(put: Request) -> None:
+        put.begin()
+        while put.goes_on():
+            pass
+
+    port.on_put = waits
+    port.on_delete = lambda r: r.refuse(409, "token_changed")
+    a = stage.worker("a", port.url, "--hang-ms", round(SHORT * 1000), ttl=SHORT)
+    until("a checks", lambda: port.count("POST"))
+    a.terminate()
+    a.leaves()
+    a.never("elected", "its own connection named no token")
+    expect(not any(port.queries("DELETE")), "a has released the tenure of another process")
+
+
+def lost_slot(stage: Stage, code: str) -> None:
+    """The first attempt may have recorded the slot, whose work nobody else will do."""
+    port = Scripted(stage, STEADY)
+
+    def unanswered(put: Request) -> None:
+        put.close_connection = True
+
+    port.on_put = in_turn(unanswered, lambda r: r.refuse(409, code))
+    a = stage.worker("a", port.url, "--slot", "1", ttl=STEADY)
+    a.ends(1)
+    a.never("skipped", "its own attempt may have taken the slot")
+
+
+@case(16, "slot_taken after a lost answer is an error")
+def lost_slot_taken(stage: Stage) -> None:
+    lost_slot(stage, "slot_taken")
+
+
+@case(16, "not_elected after a lost answer is an error")
+def lost_slot_held(stage: Stage) -> None:
+    lost_slot(stage, "not_elected")

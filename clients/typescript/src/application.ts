@@ -40,6 +40,7 @@ export class Application implements Candidate {
   readonly ttlMs: number;
   /** Undefined for a candidate that waits for ever. */
   readonly waitMs: number | undefined;
+  readonly hasSlot: boolean;
   readonly #hangMs: number;
   readonly #options: TryOptions;
 
@@ -53,6 +54,7 @@ export class Application implements Candidate {
     if (slot !== undefined) checkName('slot', slot);
     if (value) checkName('value', value);
     this.#options = options;
+    this.hasSlot = slot !== undefined;
     this.ttlMs = millis('ttlMs', ttlMs, 1);
     this.#hangMs = millis('hangMs', hangMs, 1);
     this.waitMs = waitMs === undefined ? undefined : millis('waitMs', waitMs, 0);

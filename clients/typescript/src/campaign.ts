@@ -90,8 +90,8 @@ class Campaign<T> {
     const { election, ttlMs, waitMs = 0 } = this.#wanted;
     const unknown = (why: string) =>
       new Unavailable(`cannot tell whose turn it is in ${election}: ${why}. The body did not run`, { cause: error });
-    if (hasCode(error, 'slot_taken') && this.#isInDoubt) {
-      throw unknown('the slot is recorded, perhaps for an attempt of this process whose answer was lost');
+    if (hasCode(error, 'slot_taken', 'not_elected') && this.#isInDoubt && this.#wanted.hasSlot) {
+      throw unknown('the slot may be recorded for an attempt of this process whose answer was lost');
     }
     if (hasCode(error, 'not_elected', 'slot_taken') || (this.#isOnce && hasCode(error, 'banned'))) {
       this.#ports.answered();

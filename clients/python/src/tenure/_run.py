@@ -128,6 +128,12 @@ class Run:
                 continue
             failure = failure or Unavailable(f"{self._route.port} gave no tenure with time to act")
             code = failure.code if isinstance(failure, Refused) else None
+            if code in NOT_ITS_TURN and unsure and self._terms.slot is not None:
+                raise Unavailable(
+                    f"it is not known whose slot {self._terms.slot} of {self._terms.election} is: "
+                    "an attempt whose answer was lost may have taken it; "
+                    "see whether another process has done the work"
+                )
             if not self._terms.waits and (
                 code in NOT_ITS_TURN or (code in KEPT_OUT and not unsure)
             ):

@@ -229,29 +229,15 @@ final class Link {
             Loop.run(then);
             return;
         }
-        port.ask(application.delete(token), UNHURRIED, done -> awaitEnd(end), why -> {
-            if (why.is("token_changed") && !closed) {
-                releaseUnheardOf(end);
+        Long named = token;
+        port.ask(application.delete(named), UNHURRIED, done -> awaitEnd(end), why -> {
+            // It was elected meanwhile. Only its own lines count: another process may have the same id.
+            if (why.is("token_changed") && !closed && token != null && !token.equals(named)) {
+                port.ask(application.delete(token), UNHURRIED, done -> awaitEnd(end), again -> end.run());
             } else {
                 end.run();
             }
         });
-    }
-
-    /** It was elected meanwhile. A port that has given a key for that waits out the lease, unless it is told. */
-    private void releaseUnheardOf(Runnable end) {
-        port.ask(
-                application.check(),
-                UNHURRIED,
-                answer -> {
-                    if (closed) {
-                        end.run();
-                    } else {
-                        var delete = application.delete(answer.number("token"));
-                        port.ask(delete, UNHURRIED, done -> awaitEnd(end), why -> end.run());
-                    }
-                },
-                why -> end.run());
     }
 
     /** The port ends its answer when the store knows: whoever tries after that finds the election free. */
