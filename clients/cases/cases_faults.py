@@ -270,3 +270,19 @@ def proxy_dies(stage: Stage) -> None:
     expect(elected.at - died > STEADY / 2, "b was elected before the lease of a could be over")
     proxy.start()
     node.lists(a)
+
+
+@case(6, "node restarted while a worker waits")
+def waiter_restarted(stage: Stage) -> None:
+    own, other, _ = stage.nodes(3)
+    a = stage.worker("a", other, ttl=LONG)
+    a.says("work")
+    b = own.lists(stage.worker("b", own, ttl=LONG))
+    own.process.terminate()
+    own.process.ends()
+    own.start().ready()
+    until("b waits at its node again", lambda: own.serves(b))
+    other.lists(b)
+    a.terminate()
+    a.leaves()
+    stage.saw("next after", b.says("elected").at - a.lines("over")[-1].at)

@@ -1,5 +1,7 @@
 //! `tenure agent`: the HTTP port for the programs of one host, in front of any store.
 
+use std::time::Duration;
+
 use clap::Args;
 use serde_json::json;
 use tenure_command::{
@@ -21,6 +23,8 @@ use crate::limits;
 
 /// Where the packages for other languages look by themselves.
 const USUAL: &str = "127.0.0.1:7480";
+/// Longest wait for the store to hear that the waiting candidates have left.
+const FAREWELL: Duration = Duration::from_secs(1);
 
 /// Let programs in Python, Node, Go and Java elect on any store
 ///
@@ -61,12 +65,15 @@ pub(crate) async fn run(mut args: AgentArgs, global: &Global, output: Output) ->
     limits::raise_open_files();
     args.web.http.get_or_insert_with(|| String::from(USUAL));
     let bound = args.web.bind()?;
-    let url = bound.url().unwrap_or_default();
+    let (url, farewell) = (bound.url().unwrap_or_default(), bound.farewell());
     let (reach, leads) = (web::reach(place.clone()), Leads::default());
     web::serve(bound, Setup { reach, drift: args.drift, leads, contends: Vec::new() })?;
     match output.json {
         true => output.data(&json!({ "event": "agent_started", "http": url }).to_string())?,
         false => output.talk(&format!("the agent answers at {url}")),
+    }
+    if let Place::Store(url) = &place {
+        store::rests(url).inspect(|rests| output.talk(rests));
     }
     Manager::find(Notify::Auto)?.tell("READY=1");
     let serve = async {
@@ -82,6 +89,9 @@ pub(crate) async fn run(mut args: AgentArgs, global: &Global, output: Output) ->
     };
     tokio::select! {
         failed = serve => failed,
-        _ = stop.name() => Ok(Exit::Yes),
+        _ = stop.name() => {
+            let _ = tokio::time::timeout(FAREWELL, farewell.say()).await;
+            Ok(Exit::Yes)
+        }
     }
 }

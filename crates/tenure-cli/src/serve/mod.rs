@@ -120,6 +120,7 @@ pub(crate) async fn run(setup: Setup, output: Output) -> Outcome {
         printer.print(clock::monotonic_nanos(), &NodeEvent::EtcdStarted { url });
     }
     let leads = Leads::default();
+    let last_word = web.farewell();
     web::serve(web, for_browsers(&node, certificates, &contest, &leads))?;
     let (tell, mut told) = unbounded_channel();
     let (stopping, stopped) = watch::channel(false);
@@ -160,7 +161,10 @@ pub(crate) async fn run(setup: Setup, output: Output) -> Outcome {
         false => failure,
     });
     let _ = stopping.send(true);
-    let farewell = async { while candidates.join_next().await.is_some() {} };
+    let farewell = async {
+        last_word.say().await;
+        while candidates.join_next().await.is_some() {}
+    };
     let node_stopped =
         async { while !matches!(notices.recv().await, Some(Notice::Stopped { .. }) | None) {} };
     tokio::select! {

@@ -307,6 +307,26 @@ fn a_port_that_was_left_ends_no_tenure_and_an_abandoned_one_runs_out() {
     assert_eq!(Client::resume(&one, "a", &key).err().unwrap(), "tenure_over");
 }
 
+/// Regression: for a lease after each restart, those that had waited kept their ids and were elected in vain.
+#[test]
+fn a_port_that_is_stopped_takes_those_that_wait_out_of_the_queue() {
+    let mut cluster = cluster(3);
+    let (mut agent, at_agent) = agent(&cluster.url(), cluster.path());
+    at_agent.becomes("/readyz", 200);
+    let (one, other) = (Web::of(&cluster, "n1"), Web::of(&cluster, "n2"));
+    let mut leader = Client::contend(&one, "a", &format!("{LONG}&resumable=true"));
+    let (token, key) = leader.leads();
+    let _waiting = [Client::contend(&one, "b", LONG), Client::contend(&at_agent, "c", LONG)];
+    agent.ask_to_stop(Signal::TERM);
+    assert_eq!(agent.exit_code(), 0);
+    cluster.terminate("n1", Signal::TERM);
+    let mut leader = Client::resume(&other, "a", &key).unwrap();
+    assert_eq!(leader.leads().0, token);
+    let [mut next, _last] = ["c", "b"].map(|id| Client::contend(&other, id, LONG));
+    leader.release(token);
+    next.leads();
+}
+
 fn agent(url: &str, dir: &std::path::Path) -> (Process, Web) {
     let (http, mut command) = (free_address(), program());
     command.args(["agent", "--json", "--url", url, "--http", &http]);

@@ -74,7 +74,10 @@ pub(super) async fn contend(
         .rank(wanted.rank)
         .start()
         .map_err(|error| failed(&error))?;
-    let (campaign, first) = begin(campaign, &wanted, &shared, &elector).await.map_err(refused)?;
+    let begun = begin(campaign, &wanted, &shared, &elector).await;
+    // Who was dismissed has not heard whose turn it is.
+    let (campaign, first) =
+        begun.map_err(|why| entry.state.candidates.is_open().err().unwrap_or(refused(why)))?;
     {
         let mut known = shared.lock();
         // Before the answer begins, the client has nothing to check.

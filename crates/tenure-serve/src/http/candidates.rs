@@ -3,7 +3,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -64,7 +67,11 @@ pub(super) struct Promise {
 
 /// Candidates of this port, by election and id.
 #[derive(Debug, Default)]
-pub(super) struct Candidates(Mutex<BTreeMap<(ElectionName, CandidateId), Arc<Registration>>>);
+pub(super) struct Candidates {
+    all: Mutex<BTreeMap<(ElectionName, CandidateId), Arc<Registration>>>,
+    /// This process is about to end.
+    is_closed: AtomicBool,
+}
 
 impl Registration {
     pub(super) fn lock(&self) -> MutexGuard<'_, Standing> {
@@ -101,7 +108,7 @@ impl Registration {
 
 impl Candidates {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<(ElectionName, CandidateId), Arc<Registration>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn find(
@@ -130,6 +137,7 @@ impl Candidates {
     ) -> Result<Arc<Registration>, Problem> {
         let deadline = tokio::time::Instant::now() + 2 * FAREWELL;
         loop {
+            self.is_open()?;
             match self.try_enter(key, ticket) {
                 Ok(shared) => return Ok(shared),
                 Err(true) if tokio::time::Instant::now() < deadline => {
@@ -166,6 +174,30 @@ impl Candidates {
         shared.lock().ticket = ticket;
         all.insert(key.clone(), Arc::clone(&shared));
         Ok(shared)
+    }
+
+    /// The error sends a client to another port.
+    pub(super) fn is_open(&self) -> Result<(), Problem> {
+        match self.is_closed.load(Ordering::SeqCst) {
+            true => Err(Problem::no_quorum("this port is stopping")),
+            false => Ok(()),
+        }
+    }
+
+    /// Lets all go that have no tenure, and waits until their store knows.
+    pub(super) async fn dismiss(&self) {
+        self.is_closed.store(true, Ordering::SeqCst);
+        let dismiss = |shared: &&Arc<Registration>| {
+            let mut known = shared.lock();
+            if known.lead.is_none() && known.ticket.is_none() {
+                known.stopped = true;
+                shared.stop.notify_one();
+            }
+            known.stopped
+        };
+        while self.lock().values().filter(dismiss).count() > 0 {
+            tokio::time::sleep(LOOK).await;
+        }
     }
 
     /// The id is free again.

@@ -121,7 +121,8 @@ pub(super) fn check(
             "other_user",
             "nothing was changed",
             "only root and the user of this process may contend or operate here",
-            "ask as that user, or with the token of --http-token-file or a certificate",
+            "ask as that user, or with a certificate; or start the port with --http-token-file, and give a \
+             package a copy of that file in TENURE_HTTP_TOKEN_FILE",
         ));
     }
     Ok(())
@@ -134,7 +135,8 @@ fn unauthorized(why: &str) -> Problem {
         "this takes a token",
         why,
         "send Authorization: Bearer TOKEN, with what --http-token-file holds, or show a certificate of \
-         the CA in --http-certs; a browser asks for a name and a password: tenure, and the token",
+         the CA in --http-certs; a package reads the token from TENURE_HTTP_TOKEN_FILE, and a browser asks \
+         for a name and a password: tenure, and the token",
     )
 }
 

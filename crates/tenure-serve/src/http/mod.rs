@@ -32,6 +32,6 @@ mod user;
 pub use leads::Leads;
 pub(crate) use leads::OwnTenure;
 pub use lone::LonePage;
-pub use server::{BindError, Bound, Places};
+pub use server::{BindError, Bound, Farewell, Places};
 pub(crate) use shape::NOT_TOLD;
 pub use state::{Reach, Setup};

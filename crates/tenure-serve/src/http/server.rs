@@ -90,6 +90,21 @@ pub struct Bound {
     is_open: bool,
     /// It answers, and waits to hear what it is to know.
     begun: Option<oneshot::Sender<Setup>>,
+    farewell: Farewell,
+}
+
+/// What a process says to the candidates of its port before it ends.
+#[derive(Debug, Clone, Default)]
+pub struct Farewell(Arc<OnceLock<Arc<State>>>);
+
+impl Farewell {
+    /// Takes the waiting candidates out of their queues, where they would keep their ids and be elected in vain
+    /// for a lease. Leaders stay: their work goes on. The caller limits the wait.
+    pub async fn say(&self) {
+        if let Some(state) = self.0.get() {
+            state.candidates.dismiss().await;
+        }
+    }
 }
 
 impl Bound {
@@ -115,7 +130,13 @@ impl Bound {
         let certificates = certificates.map(Arc::new);
         let address = all.as_ref().and_then(|listener| listener.local_addr().ok());
         let is_open = all.is_some() || probes.is_some();
-        Ok(Self { all, probes, token, certificates, address, is_open, begun: None })
+        Ok(Self { all, probes, token, certificates, address, is_open, ..Self::default() })
+    }
+
+    /// For the end of this process.
+    #[must_use]
+    pub fn farewell(&self) -> Farewell {
+        self.farewell.clone()
     }
 
     /// What a browser opens, with the port that was really taken; none when only probes are
@@ -141,7 +162,7 @@ impl Bound {
         if !self.is_open || self.begun.is_some() {
             return Ok(());
         }
-        let state = Arc::new(OnceLock::new());
+        let state = Arc::clone(&self.farewell.0);
         let door = |certificates, only_probes| {
             let (token, state) = (self.token.clone(), Arc::clone(&state));
             Arc::new(Door { token, certificates, only_probes, state })
