@@ -79,8 +79,9 @@ pub(crate) fn read(
 fn holder(object: &Json, token: Token, is_ours: bool) -> Holder {
     let spec = &object["spec"];
     let identity = spec["holderIdentity"].as_str().unwrap_or_default();
-    let since =
-        time(&spec["acquireTime"]).and_then(|time| u64::try_from(time.as_microsecond()).ok());
+    // Kubelets and API servers write no acquireTime into the Leases that show that they live.
+    let since = time(&spec["acquireTime"]).or(time(&object["metadata"]["creationTimestamp"]));
+    let since = since.and_then(|time| u64::try_from(time.as_microsecond()).ok());
     let since = WallTime::from_micros(since.unwrap_or(0));
     let record = annotation(object, RECORD).filter(|_| is_ours);
     let record = record.and_then(|text| serde_json::from_str::<Record>(text).ok());
@@ -225,16 +226,19 @@ mod tests {
         read(object, &"x".parse().unwrap(), date).unwrap()
     }
 
-    fn held() -> Json {
-        let bid = Bid {
+    fn bid() -> Bid {
+        Bid {
             session: SessionId { process: Incarnation::from_random(0xabc), number: 2 },
             election: "x".parse().unwrap(),
             candidate: "me".parse().unwrap(),
             value: "10.0.0.1".parse().unwrap(),
             ttl: Ttl::ON_KUBERNETES,
-        };
+        }
+    }
+
+    fn held() -> Json {
         let now = WallTime::from_micros(NOON);
-        edited(&new("x", &Estate::default(), now), "x", &Edit::Grant(bid, Token::new(40)), now)
+        edited(&new("x", &Estate::default(), now), "x", &Edit::Grant(bid(), Token::new(40)), now)
             .unwrap()
     }
 
@@ -274,6 +278,24 @@ mod tests {
         object["spec"]["holderIdentity"] = json!("pod 7");
         let Holder::Stranger(_, leader) = meaning(&object, 0).holder else { panic!() };
         assert_eq!((leader.id.as_str(), leader.token.get()), ("pod_7", 42));
+    }
+
+    /// `tenure ls` said that it has led since 1970.
+    #[test]
+    fn without_an_acquire_time_it_is_held_since_it_was_made() {
+        let object = json!({
+            "metadata": {"creationTimestamp": "2026-12-25T12:00:00Z"},
+            "spec": {"holderIdentity": "node-1"},
+        });
+        let Holder::Stranger(_, leader) = meaning(&object, 0).holder else { panic!() };
+        assert_eq!(leader.since.as_micros(), NOON);
+    }
+
+    #[test]
+    fn a_lease_whose_holder_the_server_chooses_is_not_taken() {
+        let object = json!({"spec": {"strategy": "OldestEmulationVersion"}});
+        let taken = edited(&object, "x", &Edit::Grant(bid(), Token::new(1)), WallTime::default());
+        assert!(taken.unwrap_err().contains("spec.strategy"));
     }
 
     #[test]

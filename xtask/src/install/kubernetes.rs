@@ -40,7 +40,7 @@ pub(super) fn api_server() -> Outcome {
     Err(Failure::new(
         "the API server of Kubernetes cannot be installed (the tests hold elections on it)",
         why,
-        "install micromamba, or put kube-apiserver and kubectl 1.30 or later on the PATH; then try again",
+        "install micromamba, or put kube-apiserver and kubectl 1.34 on the PATH; then try again",
     ))
 }
 

@@ -76,6 +76,7 @@ fn commands_work_as_on_every_store(server: &Kubernetes) {
         server.url_of("nobody", server.port(), &json!({"token": Kubernetes::NOBODY})).unwrap();
     let refused = tenure("run job --no-wait -- true").url(&nobody).run();
     refused.explains(&["forbidden", "a Role must allow"]);
+    assert!(tenure("doctor").url(&nobody).run().err.contains("name one with --election"));
     tenure("leader job").url("k8s://").run().expect(5).explains(&["no kubeconfig", "KUBECONFIG"]);
     tenure("campaign job --service web:80").url(&url).run().expect(5).explains(&["POD_IP"]);
     tenure("campaign job --service web:80").url("mem://x").run().expect(2).explains(&["k8s://"]);

@@ -46,7 +46,11 @@ pub(super) async fn sheet(url: &str, election: &str, ttl: Ttl, global: &Global) 
         let seen = elector.election(election).leader().await;
         let seen = seen.map_err(|error| store::failed(&error))?;
         if seen.view == View::Unknown {
-            return Err(store::unknown_to_it(seen.reason));
+            let mut failure = store::unknown_to_it(seen.reason);
+            if store::is_kubernetes(&url.into()) {
+                failure.next += "; if your Role allows single Leases, name one with --election";
+            }
+            return Err(failure);
         }
         answered.push(begun.elapsed());
     }
