@@ -15,6 +15,7 @@ from support import LONG, Stage, free_address, until
 import tenure
 
 SECRET = "0123456789abcdef-s3cret-0123456789abcdef"
+SILENCE = b"silence"
 
 
 def leads(at: tenure.Ports | str) -> bool:
@@ -96,8 +97,11 @@ def test_tls_and_tokens(stage: Stage, node: tenure.LocalNode) -> None:
 
 
 @contextlib.contextmanager
-def scripted(lines: bytes, check: bytes) -> Iterator[tuple[str, list[str]]]:
-    """A released port with fixed answers. Gives its URL, and the requests that it has seen."""
+def scripted(lines: bytes, check: bytes, *first: bytes | None) -> Iterator[tuple[str, list[str]]]:
+    """A released port with fixed answers. Gives its URL, and the requests that it has seen.
+
+    Its first answers, whatever is asked, are `first`: None stands for the usual one.
+    """
 
     class Handler(socketserver.StreamRequestHandler):
         def handle(self) -> None:
@@ -105,6 +109,9 @@ def scripted(lines: bytes, check: bytes) -> Iterator[tuple[str, list[str]]]:
             while self.rfile.readline().strip():
                 pass
             requests.append(request)
+            if script and (answer := script.pop(0)) is not None:
+                self.rfile.read() if answer == SILENCE else self.wfile.write(answer)
+                return
             answers = {"GET": b"404 No\r\n\r\n", "PUT": b"200 OK\r\n\r\n" + lines}
             if request.startswith("POST"):
                 self.rfile.read(2)
@@ -114,6 +121,7 @@ def scripted(lines: bytes, check: bytes) -> Iterator[tuple[str, list[str]]]:
                     self.rfile.read()
 
     requests: list[str] = []
+    script = list(first)
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
         threading.Thread(target=server.serve_forever, args=(0.02,)).start()
         try:
@@ -160,3 +168,22 @@ def test_only_a_whole_check_with_its_token_lets_it_lead(
         until("three requests", lambda: led or sum(it.startswith(seen) for it in requests) >= 3)
         campaign.close()
     assert not led
+
+
+def test_a_slot_that_a_lost_attempt_may_have_taken_is_not_skipped_in_silence() -> None:
+    can = b'HTTP/1.1 200 OK\r\n\r\n{"can":["slot"]}'
+    taken = b'HTTP/1.1 409 No\r\n\r\n{"code":"slot_taken","title":"","detail":"","next":""}'
+    with scripted(b"", b"", can, taken, can, b"", can, taken) as (url, _):
+        campaign = tenure.campaign("jobs", at=url, ttl=LONG)
+        assert not campaign.try_lead(lambda it: None, slot="1")
+        with pytest.raises(tenure.Unavailable, match="may have taken"):
+            campaign.try_lead(lambda it: None, slot="2", timeout=60)
+
+
+def test_a_slow_port_is_kept_if_there_is_no_other() -> None:
+    """To connect anew costs an overloaded port more than the check that it was late for."""
+    check = LEADS.replace(b"29000", b'8000,"resume":"key"')
+    with scripted(ELECTED, check, None, None, None, SILENCE) as (url, requests):
+        with tenure.campaign("jobs", at=url, ttl=8).start(lambda it: it.sleep()):
+            until("a request after the silence", lambda: len(requests) > 4)
+        assert requests[4].startswith("POST")

@@ -18,6 +18,8 @@ from ._ports import Port, Route, Stream, election_path
 
 # A port waits 5 s for its store's first word, and before that 2 s for an id to become free.
 FIRST_WORD = 10.0
+# Checks in a row that the only port may leave unanswered: for a leader, two leases.
+MOST_SILENCES = 8
 
 
 @dataclass(frozen=True)
@@ -158,7 +160,8 @@ class Candidacy:
         while True:
             if line := await stream.line():
                 self._hear(parsed(line, self._port))
-                self._bell.ring()
+                if self._check_now:
+                    self._bell.ring()
                 self._changed()
             await asyncio.sleep(0)  # A flood of lines must not hold up other campaigns.
 
@@ -189,9 +192,9 @@ class Candidacy:
         return self.token is not None and not self.lost and self.deadline - clock() < self.ttl / 2
 
     async def _check(self, port: Port) -> None:
-        sent = clock()
+        sent, silences = clock(), 0
         while True:
-            # Reckoned anew after each line, since `contends` and `elected` change the pace.
+            # Reckoned anew after the wait, since `contends` may have slowed the pace.
             while not self._check_now and (left := sent + self._pause() - clock()) > 0:
                 await self._bell.until(lambda: self._check_now, min(left, self._pause()))
             self._check_now = False
@@ -201,13 +204,21 @@ class Candidacy:
                 with limit(self.ttl / 4, port):
                     answer = await port.ask("POST", f"{self._path}/check")
             except Error as error:
-                # A tenure that cannot move has nothing to gain from giving this port up early.
-                if isinstance(error, Silence) and not self._key and clock() < self.deadline:
+                silences += 1
+                if isinstance(error, Silence) and self._bears(silences):
                     continue
                 # If a refusal is for good, the next PUT hears it too.
                 raise Unavailable(str(error)) from None
+            silences = 0
             if token is not None and not self.lost and answer.get("leads") is True:
                 self._renew(sent, answer)
+
+    def _bears(self, silences: int) -> bool:
+        """Whether to stay with a port that is slow. Only checks give time, so that is safe."""
+        if not self._route.has_others:
+            # It may be overloaded, and a new PUT from each of its clients would keep it so.
+            return silences < MOST_SILENCES
+        return not self._key and clock() < self.deadline  # This tenure cannot move.
 
     def _pause(self) -> float:
         if self._latest is None:

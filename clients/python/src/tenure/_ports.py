@@ -135,6 +135,10 @@ class Route:
         return self._ports[self._index]
 
     @property
+    def has_others(self) -> bool:
+        return len(self._ports) > 1
+
+    @property
     def exhausted(self) -> bool:
         """Whether each port has failed since one worked. The first failure may only be the end of
         a connection, so it does not count."""
