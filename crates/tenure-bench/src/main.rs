@@ -2,6 +2,7 @@
 //! machine; ours and the others take turns in one run.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
+mod case;
 mod etcd;
 mod failover;
 mod nodes;

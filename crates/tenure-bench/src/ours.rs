@@ -16,7 +16,7 @@ use rustix::process::Pid;
 use serde::Deserialize;
 use xtask::failure::{Failure, Outcome};
 
-use crate::failover::{Case, Timing};
+use crate::case::{Case, Timing};
 use crate::process::{Line, Process, Talker, any_phase, await_lines, now};
 use crate::report::fresh;
 

@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde_json::json;
 use xtask::failure::Outcome;
 
-use crate::failover::Case;
+use crate::case::Case;
 use crate::ours::{Cluster, Ours};
 use crate::process::{allow_many_files, cpu, megabytes};
 use crate::report::{Common, Goal, Summary, ms, table};

@@ -3,7 +3,7 @@
 //! The slice is a fenced resource. It keeps the token of its last writer, nobody writes over a
 //! higher one, and every write is conditional: a former leader cannot draw the traffic back.
 
-use core::{net::IpAddr, str::FromStr, time::Duration};
+use core::{net::IpAddr, time::Duration};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use hyper::{Method, StatusCode};
@@ -18,43 +18,14 @@ use crate::{
     api::lock,
     dial::silent,
     leases::Leases,
-    names,
     object::{TOKEN, annotate, annotation},
+    url::Route,
 };
 
 /// For how long a release waits for the slice to be emptied. The successor writes it anyway.
 const FAREWELL: Duration = Duration::from_secs(1);
 /// The token whose tenure has ended: a write of that tenure that comes late must not count.
 const ENDED: &str = "tenure/ended";
-
-/// `web:8080`, or `web:http=8080,metrics=9090` for a Service whose ports have names.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Route {
-    service: String,
-    ports: Vec<(String, u16)>,
-}
-
-impl FromStr for Route {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let form =
-            || String::from("a service is NAME:PORT, as in web:8080 or web:http=8080,metrics=9090");
-        let (service, ports) = text.split_once(':').ok_or_else(form)?;
-        names::label("the service", service)?;
-        let port = |text: &str| {
-            let (name, number) = match text.split_once('=') {
-                Some((name, number)) => names::label("the port", name).map(|()| (name, number))?,
-                None => ("", text),
-            };
-            Ok((name.to_owned(), number.parse().ok().filter(|it| *it > 0).ok_or_else(form)?))
-        };
-        Ok(Self {
-            service: service.to_owned(),
-            ports: ports.split(',').map(port).collect::<Result<_, String>>()?,
-        })
-    }
-}
 
 #[derive(Debug)]
 pub(crate) struct Service {

@@ -1,10 +1,39 @@
 //! `k8s://[NAMESPACE][/PREFIX][?context=NAME&kubeconfig=FILE&service=NAME:PORT]`
 
-use std::path::PathBuf;
+use std::{path::PathBuf, str::FromStr};
 
 use tenure_core::backend::{ConnectError, StoreUrl};
 
-use crate::{names, service::Route};
+use crate::names;
+
+/// `web:8080`, or `web:http=8080,metrics=9090` for a Service whose ports have names.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Route {
+    pub(crate) service: String,
+    pub(crate) ports: Vec<(String, u16)>,
+}
+
+impl FromStr for Route {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let form =
+            || String::from("a service is NAME:PORT, as in web:8080 or web:http=8080,metrics=9090");
+        let (service, ports) = text.split_once(':').ok_or_else(form)?;
+        names::label("the service", service)?;
+        let port = |text: &str| {
+            let (name, number) = match text.split_once('=') {
+                Some((name, number)) => names::label("the port", name).map(|()| (name, number))?,
+                None => ("", text),
+            };
+            Ok((name.to_owned(), number.parse().ok().filter(|it| *it > 0).ok_or_else(form)?))
+        };
+        Ok(Self {
+            service: service.to_owned(),
+            ports: ports.split(',').map(port).collect::<Result<_, String>>()?,
+        })
+    }
+}
 
 /// What a URL says.
 #[derive(Debug, Default, PartialEq, Eq)]

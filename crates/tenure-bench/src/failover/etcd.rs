@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tenure_testkit::servers;
 use xtask::failure::{Failure, Outcome};
 
-use super::{Case, Timing};
+use crate::case::{Case, Timing};
 use crate::etcd::{Client, Put, first_done};
 use crate::process::{Line, Talker, any_phase, await_lines, clients, myself, now};
 use crate::report::fresh;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use xtask::failure::Outcome;
 
 use super::floor_node::Play;
-use super::{Case, Timing};
+use crate::case::{Case, Timing};
 use crate::process::{Line, Talker, any_phase, await_lines, myself};
 use crate::report::fresh;
 

@@ -2,7 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::{Case, Sample, Timing};
+use super::Sample;
+use crate::case::{Case, Timing};
 use crate::report::{Goal, Summary, ms, table};
 
 /// Everything one run found out.

@@ -1,6 +1,7 @@
 //! `cargo xtask bench peers`: ours beside etcd, ZooKeeper and Redis for the same work.
 
 mod held;
+mod receipts;
 mod servers;
 mod told;
 mod watchers;

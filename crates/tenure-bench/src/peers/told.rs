@@ -6,29 +6,23 @@
 //! Ours is a real change: the leader resigns, the next one is granted, and the views of all
 //! change. Nothing at the peers decides who leads, which is in their favour.
 //!
-//! Ours is measured twice: as it is found on one machine, where a crowd of observers is told by one
-//! write, and over TCP, as if the watchers were elsewhere. The peers know TCP only, or are asked
-//! so.
+//! Ours is measured twice: over the socket file that it finds on one machine, and over TCP, as if
+//! the watchers were elsewhere. The peers know TCP only, or are asked so.
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use serde::Serialize;
-use tenure_testkit::PATIENCE;
-use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 
+use super::receipts::Receipts;
 use super::servers::{STORES, Servers, TCP};
 use super::watchers::{etcd, ours, redis, zookeeper};
 use crate::process::{cpu, now};
 use crate::report::Summary;
 
-/// Length of what is told: the value that a leader publishes about itself.
-pub(super) const LENGTH: usize = 100;
 /// Pause before each change, so that it meets a calm store.
 const CALM: Duration = Duration::from_millis(100);
 /// Rounds that are not counted.
@@ -46,58 +40,6 @@ pub(super) struct WatchRow {
     pub(super) server_cpu_us: f64,
     /// Processor time of this process, which is all the watchers, for the same.
     pub(super) watcher_cpu_us: f64,
-}
-
-/// What the watchers of one store have heard.
-#[derive(Debug)]
-pub(super) struct Receipts {
-    /// News with a higher number than this count.
-    above: AtomicU64,
-    told: AtomicUsize,
-    latest: AtomicU64,
-    all: usize,
-    woken: Notify,
-}
-
-impl Receipts {
-    /// Nothing counts before a round has begun: what a watcher is told when it connects is no news.
-    fn by(all: usize) -> Self {
-        Self {
-            above: AtomicU64::new(u64::MAX),
-            told: AtomicUsize::new(0),
-            latest: AtomicU64::new(0),
-            all,
-            woken: Notify::new(),
-        }
-    }
-
-    /// A watcher was told of this number; `last` is the number it was told before.
-    pub(super) fn note(&self, number: u64, last: &mut u64) {
-        let above = self.above.load(Ordering::SeqCst);
-        if number <= above || *last > above {
-            return;
-        }
-        *last = number;
-        self.latest.fetch_max(now(), Ordering::SeqCst);
-        if self.told.fetch_add(1, Ordering::SeqCst) + 1 == self.all {
-            self.woken.notify_one();
-        }
-    }
-
-    /// News above this number are what is waited for now.
-    fn begin(&self, above: u64) {
-        self.told.store(0, Ordering::SeqCst);
-        self.latest.store(0, Ordering::SeqCst);
-        self.above.store(above, Ordering::SeqCst);
-    }
-
-    async fn everybody(&self, what: &str) -> io::Result<u64> {
-        if timeout(PATIENCE, self.woken.notified()).await.is_err() {
-            let (told, all) = (self.told.load(Ordering::SeqCst), self.all);
-            return Err(io::Error::other(format!("{what}: only {told} of {all} were told")));
-        }
-        Ok(self.latest.load(Ordering::SeqCst))
-    }
 }
 
 /// A store, as this bench uses it.
@@ -226,42 +168,5 @@ impl Field {
             server_cpu_us: self.server_cpu.as_secs_f64() * 1e6 / all,
             watcher_cpu_us: self.watcher_cpu.as_secs_f64() * 1e6 / all,
         })
-    }
-}
-
-/// What is told in this round: its number, and as many bytes as a leader says about itself.
-pub(super) fn news(number: u64) -> String {
-    format!("{number:0>LENGTH$}")
-}
-
-/// The number in what was told.
-pub(super) fn number(news: &[u8]) -> Option<u64> {
-    std::str::from_utf8(news).ok()?.parse().ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn news_have_a_length_and_a_number() {
-        assert_eq!(news(42).len(), LENGTH);
-        assert_eq!(number(news(42).as_bytes()), Some(42));
-        assert_eq!(number(b"x"), None);
-    }
-
-    #[tokio::test]
-    async fn a_watcher_counts_once_and_only_for_news() {
-        let heard = Receipts::by(2);
-        let (mut one, mut other) = (0, 0);
-        heard.note(4, &mut one);
-        heard.note(4, &mut other);
-        heard.begin(4);
-        heard.note(4, &mut one);
-        heard.note(5, &mut one);
-        heard.note(6, &mut one);
-        assert_eq!(heard.told.load(Ordering::SeqCst), 1);
-        heard.note(6, &mut other);
-        assert!(heard.everybody("test").await.unwrap() > 0);
     }
 }

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::etcd::Client;
-use crate::peers::told::{Receipts, news, number};
+use crate::peers::receipts::{Receipts, news, number};
 
 const KEY: &[u8] = b"leader";
 

@@ -6,7 +6,7 @@ use tenure::{Campaign, ElectionName, Elector, Leadership};
 use tenure_quorum::client::{Client, ClientOptions, Endpoint, Watched, parse_url};
 use tokio::{sync::mpsc, task::JoinSet};
 
-use crate::peers::told::{LENGTH, Receipts};
+use crate::peers::receipts::{LENGTH, Receipts};
 
 const ELECTION: &str = "leader";
 

@@ -9,7 +9,7 @@ use tokio::{
     task::JoinSet,
 };
 
-use crate::peers::told::{LENGTH, Receipts, news, number};
+use crate::peers::receipts::{LENGTH, Receipts, news, number};
 
 const SUBSCRIBE: &[u8] = b"*2\r\n$9\r\nSUBSCRIBE\r\n$6\r\nleader\r\n";
 

@@ -6,7 +6,7 @@ use std::{io, sync::Arc};
 use tokio::{sync::mpsc, task::JoinSet};
 use zookeeper_client::{Acls, Client, CreateMode};
 
-use crate::peers::told::{Receipts, news, number};
+use crate::peers::receipts::{Receipts, news, number};
 
 const NODE: &str = "/leader";
 

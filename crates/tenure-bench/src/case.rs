@@ -1,0 +1,55 @@
+//! What is done to a cluster, and how long it takes to get over that.
+
+use clap::ValueEnum;
+use serde::Serialize;
+
+/// What happens in one measurement.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Case {
+    /// kill -9 of the election's leader
+    Leader,
+    /// kill -9 of the quorum leader
+    Quorum,
+    /// kill -9 of the process that leads both
+    Both,
+    /// The leader steps down
+    Resign,
+    /// The leader hands over to a named candidate
+    Transfer,
+}
+
+impl Case {
+    /// Every case, in the order of the report.
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Leader, Self::Quorum, Self::Both, Self::Resign, Self::Transfer];
+
+    /// How the report calls it.
+    pub(crate) fn title(self) -> &'static str {
+        match self {
+            Self::Leader => "kill election leader",
+            Self::Quorum => "kill quorum leader",
+            Self::Both => "kill both in one",
+            Self::Resign => "resign",
+            Self::Transfer => "transfer",
+        }
+    }
+}
+
+/// The result of one measurement, in milliseconds from its start.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(crate) struct Timing {
+    /// Until the successor held a committed grant.
+    pub(crate) grant_ms: Option<f64>,
+    /// Until the last live node's view showed it.
+    pub(crate) view_ms: Option<f64>,
+}
+
+impl Timing {
+    /// From three stamps of the same clock, in nanoseconds.
+    pub(crate) fn between(start: u64, grant: Option<u64>, view: Option<u64>) -> Self {
+        let since =
+            |at: u64| std::time::Duration::from_nanos(at.saturating_sub(start)).as_secs_f64() * 1e3;
+        Self { grant_ms: grant.map(since), view_ms: view.map(since) }
+    }
+}
