@@ -13,6 +13,7 @@ use std::{
 
 use rustix::process::Signal;
 use serde_json::Value;
+use tenure_core::ledger::Versions;
 use tenure_testkit::servers::{Etcd, Postgres, Redis, ZooKeeper};
 
 use crate::support::{
@@ -191,11 +192,7 @@ fn five_nodes_are_upgraded_and_back_while_they_work() {
     instances.pass_on(&old, false);
     replace(&mut cluster, &["n5", "n4", "n3", "n2", "n1"], today);
     instances.pass_on(today, false);
-    has_version(&cluster, &cluster.names(), 2);
-    if version == 2 {
-        replace(&mut cluster, &["n1", "n2", "n3", "n4", "n5"], &old);
-        instances.pass_on(&old, false);
-    }
+    has_version(&cluster, &cluster.names(), Versions::HERE.most.into());
 
     println!("{} elections meanwhile", load.end());
     let lines = journal.lines();
@@ -205,9 +202,6 @@ fn five_nodes_are_upgraded_and_back_while_they_work() {
     instances.end();
     drop((leader, waiting));
 
-    if version == 2 {
-        return;
-    }
     // No way back any more: the old program says so, and harms nothing.
     cluster.terminate("n1", Signal::TERM);
     cluster.plan.program = Some(old);

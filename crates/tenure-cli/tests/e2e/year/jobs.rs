@@ -122,6 +122,10 @@ fn a_migration_stays_done_when_the_quorum_has_more_names_than_it_remembers() {
         |fleet: &Fleet| fleet.tenure("run migrate --once-per v1.10.0 -- echo migrates").ok().out;
     assert_eq!(migrate(&fleet), "migrates\n");
     fleet.tenure("run cleanup -- true").ok();
+    // A new cluster has the first version for a second, which forgets by age alone.
+    until("the present version", || {
+        (fleet.is_whole()["version"] == tenure_core::ledger::Versions::HERE.most).then_some(())
+    });
     fleet.stop("n1");
     let (data, file) = (fleet.path().join("n1"), fleet.path().join("backup"));
     tenure("cluster backup").arg(&file).arg("--data-dir").arg(&data).ok();
