@@ -47,9 +47,9 @@ pub enum Verdict {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Renewal {
     session: SessionId,
-    /// The contender's number for it.
+    /// The contender's number for the renewal.
     number: u64,
-    /// When it left first: a lease counts from then, however often it leaves.
+    /// When the renewal first left: a lease counts from then, however often it is sent again.
     sent: Moment,
 }
 
@@ -57,7 +57,7 @@ struct Renewal {
 #[derive(Debug, Clone, Copy)]
 struct LatestRenewal {
     renewal: Renewal,
-    /// Whether it has left on the present connection.
+    /// Whether the renewal has left on the present connection.
     has_left: bool,
     /// When its answer is late, unless that was said already.
     late_at: Option<Moment>,

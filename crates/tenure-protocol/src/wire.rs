@@ -33,12 +33,13 @@ pub struct ClientFrame {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Interest {
-    /// It contends: who leads and what is asked of the leader, once that can be believed. Ends with the
-    /// contest, when the last candidate has left; the next campaign begins it anew.
+    /// The client contends, and hears who leads and what is asked of the leader, once that can be
+    /// believed. Ends with the contest, when the last candidate has left; the next campaign begins
+    /// it anew.
     Contends,
-    /// It wants to see who leads, also that this node does not know.
+    /// The client wants to see who leads, and also that this node does not know.
     Observes,
-    /// It wants every change by itself, also candidates that come and go.
+    /// The client wants every change by itself, also candidates that come and go.
     Records,
 }
 
@@ -86,8 +87,9 @@ pub enum Question {
         /// Why.
         interest: Interest,
     },
-    /// It observes and records these no more; what it contends for it goes on hearing of. Only for a
-    /// node that says in its welcome that it forgets. Answered with [`Reply::Accepted`].
+    /// The client observes and records these elections no more; it goes on hearing of those that it
+    /// contends for. Only for a node that says in its welcome that it forgets. Answered with
+    /// [`Reply::Accepted`].
     Unsubscribe {
         /// Elections by name.
         elections: Vec<ElectionName>,
@@ -139,15 +141,15 @@ pub enum Question {
 pub enum NodeFrame {
     /// Answer to a question.
     Answer {
-        /// The client's number for it.
+        /// The client's number for the question.
         number: u64,
         /// The answer.
         reply: Reply,
     },
     /// A subscribed election changed, or its subscription began.
     Push(Box<Push>),
-    /// The same for one that only contends, as short as can be, and many at once: a process that
-    /// dies may leave a hundred thousand elections to it.
+    /// Like [`NodeFrame::Push`], for a client that only contends: as short as can be, and many at
+    /// once. A process that dies may leave a hundred thousand elections to that client.
     Contests(Vec<(ElectionName, Seen)>),
     /// No node sends this any more, and no client asks an older one for it.
     Board {
@@ -207,8 +209,9 @@ pub enum Reply {
     Accepted,
     /// What was asked about records.
     Records(Box<RecordsReply>),
-    /// The same, to a program that says in its hello that it reads parts: changes of one
-    /// revision that is too long for one answer. Whoever asks from there on is told the next part.
+    /// Like [`Reply::Records`], to a program that says in its hello that it reads parts: changes of
+    /// one revision that is too long for one answer. Whoever asks from there on is told the next
+    /// part.
     Part(Box<RecordsReply>),
     /// No quorum answered in time. A wish may still be carried out: its outcome is unknown.
     Unavailable {
@@ -266,7 +269,8 @@ impl Push {
         }
     }
 
-    /// What it means to those that contend. Who knows nothing has nothing to say to them.
+    /// What this push means to those that contend. A node that does not know who leads has nothing
+    /// to say to them.
     #[must_use]
     pub fn seen(&self) -> Option<Seen> {
         (self.sighting.view != View::Unknown).then(|| Seen {

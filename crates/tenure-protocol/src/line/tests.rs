@@ -187,7 +187,7 @@ fn whoever_closes_its_session_says_before_for_whom_its_elections_are() {
     scene.line.forget_waiting(scene.now);
     let last = Vec::from_iter((101..=612).chain([2001]));
     assert_eq!(scene.sent(), last);
-    // The same holds for the next node.
+    // The next node, too, gets the hand-overs before the session is closed.
     scene.reconnect();
     let all = Vec::from_iter((1..=64).chain(last));
     assert_eq!(scene.sent(), all);
@@ -206,7 +206,7 @@ fn what_is_not_answered_is_sent_again_later_and_later_and_at_once_on_a_fresh_con
         assert_eq!(scene.sent(), [1]);
     }
     scene.reconnect();
-    // That copy may have overtaken the subscriptions.
+    // The earlier copy may have overtaken the subscriptions: its answer does not count.
     assert_eq!(scene.reply(1, Reply::Outcome(Outcome::Done)), None);
     assert_eq!(scene.sent(), [1]);
     assert_eq!(scene.line.next_deadline(), Some(scene.now + SECOND));
@@ -227,7 +227,7 @@ fn while_answers_are_late_what_is_under_way_is_repeated_later() {
     assert_eq!(scene.line.next_deadline(), Some(scene.now + SECOND * 3));
 }
 
-/// Regression: it was asked ten times a second for good, and the program never heard of that.
+/// Regression: the campaign was sent ten times a second for good, and the program was never told.
 #[test]
 fn a_campaign_that_the_node_does_not_take_is_refused() {
     let mut scene = Scene::default();

@@ -40,9 +40,10 @@ use renewals::{KeepAlive, Renewal, Renewals};
 /// Questions that may be open at once: enough for two hundred processes that each begin as many
 /// campaigns as they may.
 const MOST_OPEN: usize = 16_384;
-/// Why it takes no more.
+/// Why the relay takes no more questions.
 const CROWDED: &str = "this node has too many requests under way";
-/// Why it cannot say whether the cluster takes a wish: another node may have taken it already.
+/// Why the relay cannot say whether the cluster takes a wish, which another node may have taken
+/// already.
 const UNHEARD: &str = "no voter has said yet which version the cluster has";
 /// A lease of which renewals come faster than this may not last until it is this node's turn, among all
 /// that have lost the same voter, to look for another one.

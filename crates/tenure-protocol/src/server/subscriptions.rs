@@ -36,7 +36,7 @@ struct Follower {
     client: u64,
     /// The number of the session of its process that contends.
     contends: u32,
-    /// It observes or records.
+    /// Whether the client observes or records the election, if it does either.
     watches: Option<Interest>,
 }
 
@@ -196,7 +196,8 @@ impl Subscriptions {
         self.clients.entry(client).or_default().elections.insert(election);
     }
 
-    /// The same, and forgets a client that has no reason left to follow.
+    /// Like [`Self::change`], for a client that follows already. A client that has no reason left
+    /// to follow is forgotten.
     fn lessen(&mut self, client: u64, election: &ElectionName, change: impl FnOnce(&mut Follower)) {
         let Some(followers) = self.followers.get_mut(election) else { return };
         let place = followers.binary_search_by_key(&client, |follower| follower.client);
@@ -363,7 +364,7 @@ mod tests {
         let told = subscriptions.has_room(1, &scope(&another)).unwrap_err();
         assert!(told.contains("200000") && told.contains("prefix"), "{told}");
         assert_eq!(subscriptions.has_room(2, &scope(&another)), Ok(()));
-        // What it has stopped watching makes room, and so does what it has stopped contending for.
+        // Elections that a client no longer watches, or no longer contends for, make room.
         subscriptions.unwatch(1, &all[1..], None);
         assert_eq!(subscriptions.has_room(1, &scope(&all[1..])), Ok(()));
         for name in &all[1..] {

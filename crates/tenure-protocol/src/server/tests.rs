@@ -335,7 +335,8 @@ fn the_next_leader_hears_before_the_watchers() {
     assert_eq!(order, [CLIENT, WATCHER]);
 }
 
-/// Regression: it was dropped because it had not read them yet, came back, and was dropped again.
+/// Regression: the client was dropped because it had not read all those pushes yet, came back, and
+/// was dropped again.
 #[test]
 fn a_client_hears_of_very_many_elections_as_it_reads_and_of_its_contests_at_once() {
     let mut scene = Scene::new();
@@ -370,7 +371,7 @@ fn very_many_changes_at_once_reach_a_relay_at_once_and_a_recorder_in_pieces() {
     assert!(scene.voter.outlet().0.len() < 110);
     scene.ask(WATCHER, Question::Confirm);
     assert_eq!(scene.read_until(WATCHER, &Reply::Confirmed).len(), 1500);
-    // That the node ceases to know changes no election, so the relay can wait, too.
+    // No election changes when the node ceases to know, so the relay can wait, too.
     scene.stop_knowing();
     assert!(scene.voter.outlet().0.len() < 220);
 }

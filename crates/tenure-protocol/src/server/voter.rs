@@ -49,9 +49,9 @@ pub struct Voter<O> {
     audience: Audience<O>,
     /// The node does not know who leads when the quorum's last word is older.
     limit: Duration,
-    /// Whether it knew at the last flush.
+    /// Whether the node knew who leads at the last flush.
     knows: bool,
-    /// Since then, watchers may have been shown the opposite.
+    /// Since the last flush, watchers may have been shown the opposite of `knows`.
     has_wavered: bool,
     /// The questions that the replica has, by client and number, and when each came.
     open: BTreeMap<(u64, u64), (Purpose, Moment)>,
@@ -264,7 +264,7 @@ impl<O: Outlet> Voter<O> {
         self.audience.mark(client, election, &seen(reads.ledger(), election), reads.urgency());
     }
 
-    /// The same, unless the client contends already and so has missed nothing.
+    /// Like [`Self::contend`], unless the client contends already and so has missed nothing.
     fn keep_contending(&mut self, reads: Reads<'_>, client: u64, election: &ElectionName) {
         if !self.audience.subscriptions.contends(client, election) {
             self.contend(reads, client, election);

@@ -19,12 +19,13 @@ impl Whereabouts {
         self.asked.insert(client, number);
     }
 
-    /// It is gone.
+    /// A client is gone.
     pub(super) fn forget(&mut self, client: u64) {
         self.asked.remove(&client);
     }
 
-    /// They are there now. Gives what is to be said, to which client, and under which number.
+    /// The nodes that keep the log are at these addresses now. Gives what is to be said, to which
+    /// client, and under which number.
     pub(super) fn learn(&mut self, addresses: &[String]) -> Vec<(u64, u64, Reply)> {
         if self.known == addresses {
             return Vec::new();

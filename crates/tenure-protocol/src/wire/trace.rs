@@ -12,17 +12,17 @@ use super::ElectionDetail;
 pub struct Trace {
     /// The tenure that began.
     pub token: Token,
-    /// It saw the process of the former leader die.
+    /// When the node saw the process of the former leader die.
     pub noticed: Option<WallTime>,
-    /// It heard of a new quorum leader, when that changed in between.
+    /// When the node heard of a new quorum leader, if that changed in between.
     pub quorum_led: Option<WallTime>,
-    /// It knew that the election is granted.
+    /// When the node knew that the election is granted.
     pub granted: WallTime,
-    /// It has told the new leader, when that one is its client.
+    /// When the node told the new leader, if that one is its client.
     pub told: Option<WallTime>,
 }
 
-/// The same, counted from the former leader's last sign of life; after an idle time
+/// The steps of a [`Trace`], counted from the former leader's last sign of life; after an idle time
 /// ([`ElectionDetail::idle_before`]), from when a candidate was ready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {

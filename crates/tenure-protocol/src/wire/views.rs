@@ -21,7 +21,7 @@ pub struct ElectionLine {
     pub sighting: Sighting,
     /// How many contend.
     pub candidates: u32,
-    /// Whether it is paused.
+    /// Whether the election is paused.
     pub paused: bool,
     /// How long the lease of the leader lasts from now on if it is not renewed. Only the quorum
     /// leader knows, and an older node does not say.
@@ -32,22 +32,22 @@ pub struct ElectionLine {
 /// One waiting candidate.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct WaitingCandidate {
-    /// Its name.
+    /// The candidate's name.
     pub id: CandidateId,
-    /// Its value.
+    /// The candidate's value.
     pub value: Value,
-    /// Whether it may be granted the election.
+    /// Whether the candidate may be granted the election.
     pub eligible: bool,
-    /// Its priority.
+    /// The candidate's priority.
     pub priority: i32,
-    /// Its rank.
+    /// The candidate's rank.
     pub rank: u64,
 }
 
 /// One election in full.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ElectionDetail {
-    /// The line of it in a list.
+    /// The election's line in a list.
     pub line: ElectionLine,
     /// Whether the leader is asked to hand over, and to which candidate, if one is named.
     pub handover: Option<Option<CandidateId>>,
@@ -60,7 +60,7 @@ pub struct ElectionDetail {
     pub more: bool,
     /// The banned candidates.
     pub banned: Vec<CandidateId>,
-    /// The same, with their lengths; an older node does not say.
+    /// The banned candidates with the lengths of their bans; an older node does not say.
     #[serde(default)]
     pub bans: Vec<Ban>,
     /// For how long nobody led before the present tenure.
@@ -80,18 +80,18 @@ pub struct ElectionDetail {
 /// One node of the cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MemberView {
-    /// Its id.
+    /// The node's id.
     pub id: NodeId,
-    /// Its name.
+    /// The node's name.
     pub name: NodeName,
-    /// Its address.
+    /// The node's address.
     pub address: String,
-    /// Whether it votes.
+    /// Whether the node votes.
     pub role: Role,
-    /// Where it is, if it says so.
+    /// Where the node is, if it says so.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<Zone>,
-    /// It is about to give its vote up, because another one has it already.
+    /// The node is about to give its vote up, because another node has it already.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub retiring: bool,
 }
@@ -166,8 +166,8 @@ impl ClusterView {
 /// How long the certificate of a node is good for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateView {
-    /// Until then.
+    /// When the certificate expires.
     pub until: WallTime,
-    /// Whether it is time for another one.
+    /// Whether the certificate is due to be replaced.
     pub ends_soon: bool,
 }

@@ -143,7 +143,7 @@ impl Knowledge {
         std::mem::replace(&mut self.knows, known) != known
     }
 
-    /// When it ceases to know.
+    /// When this node ceases to know how the elections stand.
     pub(super) fn next_deadline(&self) -> Option<Moment> {
         self.contact.filter(|_| self.knows).map(|at| at + self.limit)
     }

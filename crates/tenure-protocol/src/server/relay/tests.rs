@@ -253,7 +253,7 @@ fn what_is_open_is_asked_again_on_the_next_connection() {
         interest: Interest::Observes
     }));
     assert!(asks(&Question::KeepAlive { sessions: Vec::new() }));
-    // What it proves is as old as its second sending.
+    // What the keepalive proves is as old as its second sending.
     scene.now = scene.now + 100 * MS;
     scene.keep_alive(Vec::new());
     let shown = scene.asked(1, 2, Question::View { election: demo() });
@@ -293,7 +293,8 @@ fn knowledge_that_grows_old_is_unknown_and_says_why() {
     assert_eq!(pushed_to(&back), [(vec![1], Revision::new(9))]);
 }
 
-/// It would be told that it leads when it is its turn among hundreds that have lost the same voter.
+/// Otherwise the process would hear that it leads only when it is its relay's turn, among hundreds
+/// that have lost the same voter.
 #[test]
 fn a_relay_knows_that_a_process_here_is_next_after_its_voter() {
     let mut scene = Scene::new();
@@ -305,7 +306,7 @@ fn a_relay_knows_that_a_process_here_is_next_after_its_voter() {
     }
 }
 
-/// It would look for a way round its voter in calm, while its lease runs out.
+/// Otherwise the relay would take its time to find a way round its voter, while a lease runs out.
 #[test]
 fn a_relay_knows_whether_a_leadership_depends_on_it() {
     let mut scene = Scene::new();
@@ -334,7 +335,8 @@ fn a_relay_knows_whether_a_leadership_depends_on_it() {
     assert!(scene.relay.may_lead());
 }
 
-/// It waited for its turn among hundreds that had lost the same voter, however short the leases were.
+/// Regression: a relay waited for its turn among hundreds that had lost the same voter, however
+/// short the leases were.
 #[test]
 fn a_short_lease_does_not_wait_until_it_is_this_nodes_turn_to_look_for_a_voter() {
     let mut scene = Scene::new();
@@ -347,12 +349,12 @@ fn a_short_lease_does_not_wait_until_it_is_this_nodes_turn_to_look_for_a_voter()
     assert_eq!(scene.pass(49 * MS), []);
     assert_eq!(scene.pass(MS), [Effect::Late(true)]);
     assert_eq!(scene.pass(PACE.every), []);
-    // Renewed so seldom, it is long enough.
+    // A lease that is renewed so seldom is long enough.
     assert_eq!(scene.asked(1, 3, Question::Renew { session: session(1) }), []);
     assert_eq!(scene.pass(PACE.every), []);
 }
 
-/// One that is cut off from the others keeps its connection, and answers pings.
+/// A voter that is cut off from the others keeps its connection, and answers pings.
 #[test]
 fn a_voter_that_answers_no_keepalive_is_late_again_and_again_until_it_does() {
     let mut scene = Scene::new();
@@ -379,7 +381,7 @@ fn a_voter_that_is_behind_does_not_take_views_back() {
     assert_eq!(pushed_to(&scene.heard(push(7))), [(vec![1], Revision::new(9))]);
 }
 
-/// It stayed unknown for as long as the same candidate led.
+/// Regression: the election stayed unknown for as long as the same candidate led.
 #[test]
 fn what_was_known_counts_again_when_a_voter_that_is_behind_says_the_same() {
     let mut scene = Scene::new();
@@ -423,7 +425,8 @@ fn nobody_speaks_for_another_process() {
     }
 }
 
-/// It was refused, as if nothing had been done: the node that was asked before may have done it.
+/// Regression: the wish was refused, as if nothing had been done. But the node that was asked
+/// before may have carried it out.
 #[test]
 fn a_node_that_has_just_begun_does_not_say_that_the_version_is_too_low() {
     let mut scene = Scene::new();
@@ -541,7 +544,8 @@ fn neither_renewals_nor_new_sessions_wait_behind_a_mass_of_campaigns() {
     assert_eq!(scene.effects().iter().filter(|effect| campaigns(effect)).count(), CAMPAIGNS);
 }
 
-/// One that had followed two hundred thousand elections, one after another, could join no other.
+/// Regression: a client that had followed two hundred thousand elections, one after another, could
+/// join no other.
 #[test]
 fn whoever_has_left_a_contest_hears_no_more_of_it_unless_it_joins_again() {
     let mut scene = Scene::new();

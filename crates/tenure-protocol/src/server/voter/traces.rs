@@ -27,7 +27,7 @@ pub(super) struct Traces {
     deaths: VecDeque<(Incarnation, WallTime)>,
     /// When this node last heard of another quorum leader.
     quorum_led: Option<WallTime>,
-    /// When it saw the death of the process whose session was closed last.
+    /// When this node saw the death of the process whose session was closed last.
     noticed: Option<WallTime>,
 }
 

@@ -61,7 +61,7 @@ fn each_contender_hears_how_a_contest_stands_last_and_before_what_is_said_later(
     assert_eq!(effects, expected);
 }
 
-/// It follows by one subscription for both.
+/// The relay follows the election by one subscription for both clients.
 #[test]
 fn whoever_contends_hears_of_its_contest_when_the_last_observer_has_gone() {
     let mut scene = Scene::new();
