@@ -15,14 +15,14 @@ use tokio::io::{Interest, unix::AsyncFd};
 use crate::clock;
 
 const SECOND: u64 = 1_000_000_000;
-/// It does not ring more often than this, whatever is overdue.
+/// The alarm does not ring more often than this, whatever is overdue.
 const PAUSE: Duration = Duration::from_millis(1);
 
 /// Rings once for each moment that it is set to.
 #[derive(Debug)]
 pub(super) struct Alarm {
     timer: AsyncFd<OwnedFd>,
-    /// What it is set to, until it rings.
+    /// The moment that the alarm is set to, until it rings.
     at: Option<Moment>,
     not_before: Moment,
 }
@@ -33,15 +33,15 @@ impl Alarm {
         // The clock of all moments.
         let flags = TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK;
         let timer = timerfd_create(TimerfdClockId::Boottime, flags)?;
-        // Its successor is `unsafe` and asks for just what `OwnedFd` promises.
+        // The successor of `with_interest` is `unsafe`, and asks for just what `OwnedFd` promises.
         #[allow(deprecated)]
         let timer = AsyncFd::with_interest(timer, Interest::READABLE)?;
-        // Zero would turn it off.
+        // Zero would turn the timer off.
         Ok(Self { timer, at: None, not_before: Moment::from_nanos(1) })
     }
 
-    /// Lets it ring at this moment, or soon when that has passed, in place of the one before. An error
-    /// is why the node must stop.
+    /// Lets the alarm ring at this moment, or soon when that has passed, in place of the one
+    /// before. An error is why the node must stop.
     pub(super) fn set(&mut self, at: Moment) -> Result<(), String> {
         let at = at.max(self.not_before);
         if self.at == Some(at) {

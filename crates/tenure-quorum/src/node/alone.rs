@@ -27,7 +27,7 @@ const FOUNDING: u64 = 1;
 /// empty log.
 pub(super) fn is_new(directory: &DataDir, node: NodeId) -> Result<bool, NodeError> {
     let Some(identity) = directory.identity() else { return Ok(true) };
-    // It may have joined since, under another id or as a relay.
+    // The node may have joined since, under another id or as a relay.
     if identity.node != node || directory.voters()?.is_some() {
         return Ok(false);
     }
@@ -98,7 +98,7 @@ async fn objection(name: NodeName, address: String, options: ClientOptions) -> O
                      (`tenure node --join {address}`)"
                 ));
             }
-            // One that waits for the others, too; nobody; or a node of another cluster.
+            // A founder that waits for the others, too; nobody; or a node of another cluster.
             Ok(_)
             | Err(
                 ClientError::Unreachable { .. }
@@ -124,7 +124,7 @@ pub(super) fn begin(
     members: &Members,
 ) -> Result<(), NodeError> {
     let Some(own) = members.get(node).cloned() else { return Err(NodeError::Died) };
-    // It has one if it has waited for the others.
+    // The directory has an identity if the node has waited for the others.
     let known = directory.identity().map(|it| it.directory);
     let number = known.map_or_else(random, Ok)?;
     let (cluster, at) = (ClusterId::new(random()?), clock::wall());

@@ -28,15 +28,15 @@ pub enum Start {
 /// How a node is set up.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
-    /// Its name, unique in the cluster.
+    /// The node's name, unique in the cluster.
     pub name: NodeName,
-    /// Where it keeps its log.
+    /// Where the node keeps its log.
     pub data_dir: PathBuf,
-    /// Where it listens, `host:port`; port 0 takes a free one.
+    /// Where the node listens, `host:port`; port 0 takes a free one.
     pub listen: String,
-    /// How others reach it, when that differs.
+    /// How others reach the node, when that differs.
     pub advertise: Option<String>,
-    /// How it finds its cluster.
+    /// How the node finds its cluster.
     pub start: Start,
     /// A founder that is new begins alone: the others are gone for good, and join again. Refused
     /// while one of them remembers the cluster. Its tokens go on above all that it can have given before.
@@ -53,11 +53,11 @@ pub struct NodeConfig {
     pub drift: Drift,
     /// Learners that have caught up get a vote while there are fewer voters.
     pub voters: usize,
-    /// It votes, and leads the quorum only while no other voter can.
+    /// The node votes, and leads the quorum only while no other voter can.
     pub witness: bool,
     /// A voter that was silent for this long is replaced by another node, when there is one.
     pub replace_after: Option<Duration>,
-    /// Where it is, as far as failures go: voters are spread over zones.
+    /// Where the node is, as far as failures go: voters are spread over zones.
     pub zone: Option<Zone>,
     /// Addresses under which this node reaches others, when they differ from the advertised
     /// ones, for example through a tunnel.

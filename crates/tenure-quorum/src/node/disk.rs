@@ -40,7 +40,7 @@ enum Large {
     Drop(Box<dyn Any + Send>),
 }
 
-/// Hands work to them.
+/// Hands work to the threads for the disk and for snapshots.
 #[derive(Debug)]
 pub(super) struct Disk {
     received: SnapshotBook,
@@ -73,7 +73,7 @@ impl Disk {
     }
 
     pub(super) fn encode(&self, draft: Box<Draft>) {
-        // That thread lives as long as this end of the channel.
+        // The thread for snapshots lives as long as this end of the channel.
         let _ = self.large.send(Large::Encode(draft));
     }
 

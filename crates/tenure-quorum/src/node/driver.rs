@@ -75,7 +75,7 @@ pub(super) struct Driver {
     news: Vec<News>,
     voice: Voice,
     address: String,
-    /// It was asked to end, and hands over what it leads.
+    /// The node was asked to end, and hands over what it leads.
     ending: bool,
     stop: Option<Option<String>>,
 }

@@ -32,8 +32,9 @@ pub(super) fn cluster_id(peers: &[(NodeName, String)], cluster: Option<&str>) ->
     ClusterId::new(hash)
 }
 
-/// The same for a node that founds now. One that is alone has nobody to agree with. If it was the first of
-/// a cluster that has grown since, and lost its disk, it must not pass for that cluster.
+/// The id of the cluster for a node that founds now. A founder that is alone has nobody to agree
+/// with, and draws a random id: if it was the first of a cluster that has grown since, and lost its
+/// disk, it must not pass for that cluster.
 pub(super) fn new_cluster(
     peers: &[(NodeName, String)],
     cluster: Option<&str>,

@@ -52,7 +52,7 @@ pub(super) struct Memory {
     pub(super) restored: Restored,
     /// The ledger of a new cluster.
     pub(super) founding: Option<Ledger>,
-    /// It founds a cluster, or has founded the one that it is in.
+    /// The node founds a cluster, or has founded the one that it is in.
     pub(super) founds: bool,
     /// Nodes to talk to until the log names the members.
     pub(super) acquaintances: Vec<Acquaintance>,
@@ -62,7 +62,7 @@ pub(super) struct Memory {
 #[derive(Debug)]
 pub(super) struct Outfit {
     pub(super) joined: Seat,
-    /// None when it keeps no log.
+    /// None when the node keeps no log.
     pub(super) memory: Option<Memory>,
     pub(super) listener: Listener,
 }
@@ -110,7 +110,7 @@ pub(super) async fn prepare(mut config: NodeConfig) -> Result<Outfit, NodeError>
                 let peers = peers.iter().cloned().collect();
                 directory.found(identity, &Peers { peers, cluster: cluster.clone() })?;
             }
-            // It may have joined since, under another id.
+            // The node may have joined since, under another id.
             let founds = directory.identity().is_some_and(|it| it.node == id);
             founding = founds.then(|| Ledger::new(members));
         }
@@ -409,7 +409,7 @@ mod tests {
         let first = start(root, one, at, Start::Found { peers, cluster: None }).await;
         let joins = Start::Join { contacts: vec![at.to_owned()] };
         let mut second = start(root, &NodeName::new("two").unwrap(), "127.0.0.1:0", joins).await;
-        // It has the log, and a vote.
+        // The second node has the log, and a vote.
         says(&mut second, |it| matches!(it, Notice::Role { role: RaftRole::Follower, .. })).await;
         first.stop();
         std::fs::remove_dir_all(root.join(one.as_str())).unwrap();
@@ -421,7 +421,7 @@ mod tests {
         assert!(node.is_outside() && format!("{end:?}").contains("--join"), "{end:?}");
     }
 
-    /// It founded a second cluster, with the id of the first, and led there.
+    /// Regression: the node founded a second cluster, with the id of the first, and led there.
     #[tokio::test]
     async fn the_first_node_of_a_cluster_that_has_grown_does_not_found_it_once_more() {
         let (root, free) = (tempfile::tempdir().unwrap(), free_address());
@@ -433,7 +433,8 @@ mod tests {
         ends_outside(again).await;
     }
 
-    /// What it had founded by mistake, where nobody called it, counted for more than that.
+    /// Regression: a cluster that the node had founded by mistake, where nobody called it, counted
+    /// for more than the order to join.
     #[tokio::test]
     async fn a_node_that_is_told_to_join_does_not_go_on_in_a_cluster_of_its_own() {
         let (root, free, elsewhere) =
@@ -448,8 +449,8 @@ mod tests {
         ends_outside(start(root.path(), &one, &free, joins).await).await;
     }
 
-    /// Its disk was lost, and --peers is still on its command line. It was to found a cluster in which it has
-    /// no vote, and did not start.
+    /// Regression: a founder had lost its disk, and still had `--peers` on its command line. It was
+    /// to found a cluster in which it has no vote, and did not start.
     #[tokio::test]
     async fn a_founder_that_has_joined_anew_asks_the_others_where_the_log_is() {
         let root = tempfile::tempdir().unwrap();
@@ -466,7 +467,8 @@ mod tests {
         timeout(PATIENCE, other.accept()).await.expect("it asks the other founder").unwrap();
     }
 
-    /// It asked once. When nobody answered then, it was alive and never ready, and said nothing.
+    /// Regression: the member asked only once. When nobody answered then, it was alive and never
+    /// ready, and said nothing.
     #[tokio::test]
     async fn a_member_without_a_log_asks_until_somebody_names_the_others() {
         let (root, free) = (tempfile::tempdir().unwrap(), free_address());
@@ -494,7 +496,7 @@ mod tests {
         first.stop();
         let contacts = vec![free.clone()];
         let second = start(root.path(), &two, "127.0.0.1:0", Start::Join { contacts }).await;
-        // Its only contact knows as little as it does, until the first node is there.
+        // The third node's only contact knows as little as it does, until the first node is there.
         let contacts = vec![second.address().to_owned()];
         let third = start(root.path(), &three, "127.0.0.1:0", Start::Join { contacts }).await;
         let _first = start(root.path(), &one, &free, founds()).await;
@@ -523,7 +525,7 @@ mod tests {
         }
     }
 
-    /// It may have forgotten its last vote, and a voter that is behind would count the next one.
+    /// The node may have forgotten its last vote, and a voter that is behind would count the next.
     #[tokio::test]
     async fn a_node_without_a_log_hears_no_other_while_it_does_not_know_whether_it_votes() {
         let root = tempfile::tempdir().unwrap();

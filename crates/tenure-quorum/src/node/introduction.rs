@@ -29,7 +29,7 @@ pub(super) type Introduction = Result<Vec<Acquaintance>, String>;
 const ANSWER: Duration = Duration::from_secs(2);
 /// Pause before all are asked again.
 const PAUSE: Duration = Duration::from_secs(1);
-/// It says no more often for whom it waits.
+/// The node says no more often than this for whom it waits.
 const SAY_EVERY: Duration = Duration::from_secs(60);
 
 /// The other nodes that keep the log.

@@ -50,23 +50,23 @@ use member::{Legacy, Member, RelayEnd};
 /// What a node tells the program that runs it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
-    /// Its part in the Raft group, the term or the quorum leader changed.
+    /// The node's part in the Raft group, the term or the quorum leader changed.
     Role {
-        /// Its part.
+        /// The node's part.
         role: RaftRole,
         /// The term.
         term: u64,
         /// The quorum leader.
         leader: Option<NodeId>,
     },
-    /// It has stopped. Without a reason it was asked to.
+    /// The node has stopped. No reason is given when it was asked to.
     Stopped {
         /// Why, and what to do next.
         why: Option<String>,
     },
 }
 
-/// How a node tells it.
+/// How a node speaks to the program that runs it.
 #[derive(Debug, Clone)]
 struct Voice {
     notices: UnboundedSender<Notice>,
@@ -80,7 +80,7 @@ impl Voice {
         let _ = self.notices.send(notice);
     }
 
-    /// It stops, and will say why.
+    /// The node stops, and will say why.
     fn ends(&self, outside: bool) {
         self.outside.store(outside, Ordering::Relaxed);
     }
@@ -143,43 +143,43 @@ impl Node {
         })
     }
 
-    /// Its id.
+    /// The node's id.
     #[must_use]
     pub fn id(&self) -> NodeId {
         self.id
     }
 
-    /// Its cluster.
+    /// The node's cluster.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
-    /// Where it listens, with the port that was really taken.
+    /// Where the node listens, with the port that was really taken.
     #[must_use]
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// Its unix socket.
+    /// The node's unix socket.
     #[must_use]
     pub fn socket(&self) -> Option<&str> {
         self.socket.as_deref()
     }
 
-    /// What it tells; can be taken once.
+    /// What the node tells the program; can be taken once.
     pub fn notices(&mut self) -> Option<UnboundedReceiver<Notice>> {
         self.notices.take()
     }
 
-    /// The terms in which it was elected quorum leader, each as soon as it has committed its first
-    /// entry; can be taken once.
+    /// The terms in which the node was elected quorum leader, each as soon as it has committed its
+    /// first entry; can be taken once.
     pub fn commits(&mut self) -> Option<UnboundedReceiver<u64>> {
         self.commits.take()
     }
 
-    /// Whether it has stopped because its cluster goes on without it: started again as it is, it would
-    /// stop again.
+    /// Whether the node has stopped because its cluster goes on without it: started again as it is,
+    /// it would stop again.
     #[must_use]
     pub fn is_outside(&self) -> bool {
         self.outside.load(Ordering::Relaxed)

@@ -19,14 +19,14 @@ const ANSWER: Duration = Duration::from_secs(2);
 /// every second.
 pub(super) const LISTENS: Duration = Duration::from_secs(3);
 
-/// What came of it.
+/// What came of asking a node of another cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// Its place is in the other cluster. It must end, for this reason.
+    /// The founder's place is in the other cluster. It must end, for this reason.
     Ends(String),
-    /// The cluster that it wants to found is there already.
+    /// The cluster that the founder wants to found is there already.
     Late(String),
-    /// It is none of their business.
+    /// The founder is no business of the other cluster, and goes on.
     Goes,
 }
 

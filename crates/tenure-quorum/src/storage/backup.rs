@@ -18,7 +18,7 @@ pub struct Backup {
     pub cluster: ClusterId,
     /// The node whose memory it was.
     pub node: NodeName,
-    /// When it was made.
+    /// When the backup was made.
     pub at: WallTime,
     /// All that the node knew.
     pub state: Snapshot,

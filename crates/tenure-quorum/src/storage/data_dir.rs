@@ -143,9 +143,9 @@ impl DataDir {
         self.join(Identity { cluster, node, name, directory }, &[], None)
     }
 
-    /// The same for a node that joins a cluster, which took the place of those in `replaces`: nodes that
-    /// remember them are told so here, too, and backups say it. `voters` are the addresses of the nodes
-    /// that keep the log, if this one does not.
+    /// Like [`DataDir::create_identity`], for a node that joins a cluster, which took the place of
+    /// those in `replaces`: nodes that remember them are told so here, too, and backups say it.
+    /// `voters` are the addresses of the nodes that keep the log, if this one does not.
     ///
     /// # Errors
     /// As [`DataDir::create_identity`].

@@ -84,7 +84,7 @@ pub(super) fn replace(disk: &dyn Disk, name: &str, bytes: &[u8]) -> io::Result<(
     replace_by(disk, name, |file| file.write(0, bytes))
 }
 
-/// The same for what is not written in one piece.
+/// Like [`replace`], for content that is not written in one piece.
 pub(super) fn replace_by(
     disk: &dyn Disk,
     name: &str,

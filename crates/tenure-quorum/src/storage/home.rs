@@ -73,7 +73,7 @@ impl Home {
         self.disk.read(file).map_err(self.failed("read", file))
     }
 
-    /// The same, in place of what the buffer holds.
+    /// Like [`Self::read`], but into a buffer, in place of what that holds.
     pub(super) fn read_into(&self, file: &str, bytes: &mut Vec<u8>) -> Result<(), StorageError> {
         self.disk.read_into(file, bytes).map_err(self.failed("read", file))
     }

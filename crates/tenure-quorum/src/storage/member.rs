@@ -10,7 +10,7 @@ use super::{
     wal::Wal,
 };
 
-/// Its presence says that the node keeps no log. Holds the addresses of those that do.
+/// This file is there when the node keeps no log. It holds the addresses of the nodes that do.
 pub(super) const VOTERS: &str = "voters.json";
 
 impl DataDir {

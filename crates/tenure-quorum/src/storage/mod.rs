@@ -89,7 +89,7 @@ pub struct Storage {
     stopped: bool,
     /// Snapshots of this node's own.
     beside: SnapshotBook,
-    /// Those of others. The two never wait for each other.
+    /// Snapshots that came from other nodes. The two books never wait for each other.
     received: SnapshotBook,
     /// The latest format of what is in the directory.
     format: u64,
@@ -174,7 +174,8 @@ impl Storage {
         }
         self.raise_format(batch)?;
         for snapshot in batch.iter().filter_map(|unit| unit.snapshot.as_ref()) {
-            // The same state again: rewriting it would change it before the log says so.
+            // The present snapshot is not written again: that would change it before the log says
+            // so.
             let id = SnapshotId::of(snapshot);
             if before.snapshot != Some(id) && !self.beside.has(id)? {
                 self.received.write(snapshot)?;
@@ -198,7 +199,7 @@ impl Storage {
         let snapshots = batch.iter().filter_map(|unit| unit.snapshot.as_ref()?.data.first());
         let format = entries.chain(snapshots).max().map_or(0, |first| u64::from(*first));
         if format > self.format {
-            // One that is only being made is nobody's yet.
+            // A directory that is only being made is nobody's yet.
             if read_format(&*self.home.disk).is_some() {
                 write_identity(&self.home, format)?;
             }

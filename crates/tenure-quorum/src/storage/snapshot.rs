@@ -110,7 +110,7 @@ impl SnapshotBook {
 
     /// Whether a snapshot is there and durable. For the storage, which alone removes any.
     pub(super) fn has(&self, id: SnapshotId) -> Result<bool, StorageError> {
-        // One that is being written just now is another one, and not waited for.
+        // A snapshot that is being written just now is another one, and is not waited for.
         let written = self.written.try_lock().is_ok_and(|written| *written == Some(id));
         Ok(written && self.home.list()?.contains(&numbered(SNAPSHOT, id.index)))
     }

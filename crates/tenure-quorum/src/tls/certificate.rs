@@ -54,20 +54,20 @@ impl fmt::Display for Bearer {
 /// What a certificate says.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Certificate {
-    /// Its bearer; none for that of a CA, or when it was not made for Tenure.
+    /// The bearer; none for the certificate of a CA, or for one that was not made for Tenure.
     pub bearer: Option<Bearer>,
-    /// Its subject, for people.
+    /// The certificate's subject, for people.
     pub subject: String,
-    /// Its issuer, for people.
+    /// The certificate's issuer, for people.
     pub issuer: String,
-    /// It is valid from then on.
+    /// The certificate is valid from then on.
     pub from: WallTime,
-    /// It is valid until then.
+    /// The certificate is valid until then.
     pub until: WallTime,
 }
 
 impl Certificate {
-    /// Whether it is time to issue another one.
+    /// Whether the certificate ends so soon that it is time to issue another one.
     #[must_use]
     pub fn ends_soon(&self, now: WallTime) -> bool {
         let micros = |time: WallTime| Duration::from_micros(time.as_micros());
@@ -75,7 +75,7 @@ impl Certificate {
         micros(self.until).saturating_sub(micros(now)) < (life / LAST_SHARE).min(SOON)
     }
 
-    /// That it is valid at this time.
+    /// Checks that the certificate is valid at this time.
     ///
     /// # Errors
     /// [`TlsError::Expired`] and [`TlsError::NotYetValid`].

@@ -18,19 +18,19 @@ pub enum TlsError {
     /// What should be a certificate cannot be read.
     #[error("{0}")]
     Unreadable(String),
-    /// None was shown.
+    /// No certificate was shown.
     #[error("it shows no certificate")]
     NoCertificate,
-    /// It comes from elsewhere.
+    /// The certificate comes from a CA that is not trusted here.
     #[error("its certificate was issued by a CA that is not trusted here")]
     OtherCa,
-    /// It is too old.
+    /// The certificate is too old.
     #[error("its certificate expired at {until}")]
     Expired {
         /// When.
         until: String,
     },
-    /// It is too new, or a clock is wrong.
+    /// The certificate is too new, or a clock is wrong.
     #[error("its certificate is valid from {from} on, which is later than now by this clock")]
     NotYetValid {
         /// From when on.
@@ -39,7 +39,7 @@ pub enum TlsError {
     /// A client's certificate where a node's is needed.
     #[error("its certificate is not for a node")]
     NotForNodes,
-    /// It says neither node nor client.
+    /// The certificate names neither a node nor a client.
     #[error(
         "its certificate does not say who it is: it needs the alternative name \
          URI:tenure:node:NAME or URI:tenure:client:NAME"

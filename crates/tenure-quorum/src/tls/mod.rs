@@ -61,7 +61,7 @@ pub struct Files {
     pub ca: PathBuf,
     /// The own certificate, and those between it and its CA, if any.
     pub cert: PathBuf,
-    /// Its private key.
+    /// The private key of the own certificate.
     pub key: PathBuf,
 }
 
@@ -85,8 +85,8 @@ impl Files {
     }
 }
 
-/// That these files work together: the key is that of the certificate, which is valid now and was
-/// issued by one of the CAs. Gives what the certificate says.
+/// Checks that these files work together: the key is that of the certificate, which is valid now
+/// and was issued by one of the CAs. Gives what the certificate says.
 ///
 /// # Errors
 /// [`TlsError::File`] with what is wrong.

@@ -117,7 +117,7 @@ impl ResolvesClientCert for Nobody {
 }
 
 impl Credentials {
-    /// The same, but without showing a certificate when it dials.
+    /// These credentials, changed so that they show no certificate when they dial.
     pub(crate) fn anonymous(self) -> Self {
         let mut present = self.0.lock();
         let mut dialling = (*present.trust.dialling).clone();

@@ -90,7 +90,7 @@ impl Trust {
         Ok(trust)
     }
 
-    /// That the own certificate was issued by one of the CAs.
+    /// Checks that the own certificate was issued by one of the CAs.
     pub(super) fn check_own(&self, files: &Files, now: WallTime) -> Result<(), TlsError> {
         let is_node = matches!(self.own.bearer, Some(Bearer::Node(_)));
         let verdict = self.check(&certificates(&files.cert)?, is_node, now);

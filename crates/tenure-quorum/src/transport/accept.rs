@@ -40,13 +40,13 @@ enum Guest {
 
 /// Why a stranger did not become a guest.
 enum Failure {
-    /// It was told why.
+    /// The stranger was refused, and told why.
     Rejected(Rejected),
-    /// It is this very process.
+    /// The stranger is this very process.
     Itself,
-    /// It could not be understood.
+    /// The stranger could not be understood.
     Frame(FrameError),
-    /// It ended first.
+    /// The stranger hung up before it was let in.
     Vanished,
 }
 
@@ -108,7 +108,7 @@ async fn hear(
     match reader.magic().await {
         Ok(true) => {}
         Ok(false) => return Err(Failure::Vanished),
-        // It cannot understand this, but it learns that this is no TLS.
+        // The stranger cannot understand the refusal, but learns that this is no TLS.
         Err(FrameError::Foreign([HANDSHAKE, ..])) => {
             return reject(conn, Rejected::Encrypted).await;
         }

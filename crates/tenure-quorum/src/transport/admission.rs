@@ -20,17 +20,17 @@ use crate::{
 /// What this node is to others.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// Its cluster.
+    /// The node's cluster.
     pub cluster: ClusterId,
-    /// Its id.
+    /// The node's id.
     pub id: NodeId,
-    /// Its name.
+    /// The node's name.
     pub name: NodeName,
     /// Random number of its data directory.
     pub directory: u64,
     /// This start of its process.
     pub incarnation: Incarnation,
-    /// Where it runs.
+    /// Where the node runs.
     pub host: Host,
     /// Where the other nodes reach it, `host:port`, if it says so.
     pub address: Option<String>,
@@ -201,7 +201,7 @@ fn is_operators(question: &Question) -> bool {
 pub(crate) struct Roll {
     /// Members with their names, and the data directory they are known with.
     members: BTreeMap<NodeId, (NodeName, Option<u64>)>,
-    /// Those that have no vote.
+    /// The members that have no vote.
     voteless: BTreeSet<NodeId>,
     /// Ids from here on were never used, as far as this node knows.
     next: u64,

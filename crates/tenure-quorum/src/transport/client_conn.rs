@@ -65,8 +65,8 @@ pub(crate) async fn serve(
     outbox.close();
     let dead = dead.or_else(|| proof.as_ref().filter(|it| it.is_dead()).map(|_| clock::wall()));
     if let Some(observed) = dead {
-        // What it may have asked with its last breath does not matter any more. What the driver was
-        // told does: a process that resigns and ends did not die as the leader.
+        // What the process may have asked with its last breath does not matter any more. What the
+        // driver was told does: a process that resigns and ends did not die as the leader.
         flow.settled().await;
         hub.tell(TransportEvent::Died { process, observed });
     }

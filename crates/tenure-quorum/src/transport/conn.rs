@@ -31,7 +31,7 @@ use crate::tls::{Bearer, Certificate, Credentials};
 pub(crate) enum Conn {
     /// Across machines, or on one.
     Tcp(TcpStream),
-    /// The same, to be encrypted.
+    /// A TCP connection that is to be encrypted.
     Secure(Box<Secure>),
     /// On one machine; the other end's pidfd can be had.
     Unix(Unix),
@@ -65,8 +65,8 @@ impl Conn {
         Ok(Self::Tcp(stream))
     }
 
-    /// The same, to be encrypted; it speaks plainly until [`Conn::accept_secure`] or
-    /// [`Conn::dial_secure`].
+    /// Like [`Conn::tcp`], for a connection that is to be encrypted; it speaks plainly until
+    /// [`Conn::accept_secure`] or [`Conn::dial_secure`].
     pub(crate) fn secure(stream: TcpStream, silence: Duration) -> io::Result<Self> {
         match Self::tcp(stream, silence)? {
             Self::Tcp(stream) => Ok(Self::Secure(Box::new(Secure::new(stream)))),
@@ -99,7 +99,7 @@ impl Conn {
         }
     }
 
-    /// Whether it was to be encrypted, and the other end does not do that.
+    /// Whether the connection was to be encrypted, and the other end does not do that.
     pub(crate) fn lacks_encryption(&self) -> bool {
         matches!(self, Self::Secure(secure) if !secure.is_encrypted())
     }

@@ -70,7 +70,7 @@ pub(crate) async fn keep(hub: Arc<Hub>, id: NodeId, address: String, outbox: Arc
     let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
     loop {
         let begun = Instant::now();
-        // It hears of arrivals from here on: a node may dial this one while it does not answer yet.
+        // Arrivals count from here on: a node may dial this one while it does not answer yet.
         let arrival = hub.arrivals.notified();
         tokio::pin!(arrival);
         let mut next = tokio::select! {

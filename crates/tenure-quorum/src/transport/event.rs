@@ -14,7 +14,7 @@ use crate::wire::{ClientFrame, Rejected};
 pub struct MemberEnd {
     /// The node.
     pub id: NodeId,
-    /// What it says of itself.
+    /// What the relay says of itself.
     pub presence: Presence,
 }
 
@@ -46,7 +46,7 @@ pub enum TransportEvent {
     PeerFrame {
         /// The node at the other end of the connection.
         link: NodeId,
-        /// What it sent, perhaps for another node.
+        /// What the node sent, perhaps for another node.
         frame: PeerFrame,
         /// Drop it when the frame was dealt with: the connection reads on then.
         hold: Hold,
@@ -85,7 +85,7 @@ pub enum TransportEvent {
     ClientFrame {
         /// The key of the connection.
         client: u64,
-        /// What it says.
+        /// What the client says.
         frame: ClientFrame,
         /// Drop it when the frame was dealt with: the connection reads on then.
         hold: Hold,
@@ -99,7 +99,7 @@ pub enum TransportEvent {
     Rejected {
         /// The node that was dialled.
         peer: NodeId,
-        /// Why it refused.
+        /// Why the dialled node refused.
         why: Rejected,
     },
 }
@@ -113,7 +113,7 @@ pub struct Hold {
 
 #[cfg(test)]
 impl Hold {
-    /// It takes up none.
+    /// A hold that takes up no room.
     pub(crate) fn none() -> Self {
         Self { _permit: None }
     }

@@ -56,8 +56,8 @@ pub(crate) struct Dialling {
 }
 
 impl Dialling {
-    /// The same with another address of a name first: whoever is behind the last one may have taken the
-    /// whole attempt.
+    /// This way of dialling, with another address of a name first: whoever is behind the last one
+    /// may have taken the whole attempt.
     pub(crate) fn in_turn(&self, turn: usize) -> Self {
         Self { turn, ..self.clone() }
     }
@@ -98,8 +98,8 @@ impl DialError {
         }
     }
 
-    /// Whether it speaks of what this end was given, or was not: then each node of the cluster would say
-    /// the same.
+    /// Whether the error speaks of what this end was given, or was not: then each node of the
+    /// cluster would say the same.
     pub(crate) fn is_about_this_end(&self) -> bool {
         match self {
             Self::Rejected(why) => matches!(why, Rejected::Unencrypted | Rejected::Encrypted),

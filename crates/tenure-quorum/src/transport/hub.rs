@@ -307,13 +307,13 @@ impl Hub {
         }
     }
 
-    /// Whether that was said since this was last asked.
+    /// Whether [`Self::doubt`] was called for this node since this was last asked.
     pub(crate) fn take_doubt(&self, id: NodeId) -> bool {
         let mut room = self.room();
         room.peers.get_mut(&id).is_some_and(|presence| std::mem::take(&mut presence.doubted))
     }
 
-    /// Waits until it is said. Cancel safe.
+    /// Waits until [`Self::doubt`] is called for this node. Cancel safe.
     pub(crate) async fn doubted(&self, id: NodeId) {
         loop {
             let next = self.doubts.notified();
@@ -538,7 +538,7 @@ mod tests {
         assert!(!waits(&hub, 2).await, "it is the leader's own");
         hub.set_leader(Some(node_id(4)));
         assert!(!waits(&hub, 3).await, "the leader is on another machine");
-        // It may be stopped, and never act.
+        // The quorum leader may be stopped, and never act.
         hub.set_leader(Some(node_id(2)));
         let told = timeout(PATIENCE, hub.let_leader_act(node_id(3))).await;
         assert!(told.is_ok(), "it waits for ever");

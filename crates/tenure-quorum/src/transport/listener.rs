@@ -183,7 +183,7 @@ pub fn is_answered(path: &Path) -> io::Result<bool> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let socket = socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
     match connect(&socket, &SocketAddrUnix::new(path)?) {
-        // Its queue is full: somebody listens, if slowly.
+        // With `AGAIN` the listener's queue is full: somebody listens, if slowly.
         Ok(()) | Err(Errno::AGAIN) => Ok(true),
         Err(Errno::NOENT | Errno::CONNREFUSED) => Ok(false),
         Err(errno) => Err(errno.into()),
@@ -204,7 +204,7 @@ impl SocketFile {
 impl Drop for SocketFile {
     fn drop(&mut self) {
         own_files().remove(&self.0);
-        // It may have been removed with its directory.
+        // The file may have been removed with its directory.
         let _ = fs::remove_file(&self.0);
     }
 }

@@ -28,8 +28,8 @@ pub(super) fn in_short(frame: &NodeFrame, length: u32, max: u32) -> Option<NodeF
     }
 }
 
-/// The same frame for a program that would take a part of a revision for the whole: it reads the
-/// records again, as it does when changes were forgotten.
+/// Rewrites a frame for a program that would take a part of a revision for the whole: that program
+/// reads the records again, as it does when changes were forgotten.
 pub(super) fn without_parts(frame: NodeFrame) -> NodeFrame {
     let NodeFrame::Answer { number, reply: Reply::Part(mut part) } = frame else { return frame };
     if let RecordsAnswer::Changed(changed) = &part.answer {

@@ -23,11 +23,11 @@ use super::conn::Conn;
 /// The owner of a connection, as far as that decides what it may do beside speaking for itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Owner {
-    /// It may speak as a node, and as an operator: it has a certificate, belongs to root or to this
-    /// node's own user, or comes from another machine, which is let in only by a node that was told
-    /// to trust them all.
+    /// The other end may speak as a node, and as an operator: it has a certificate, belongs to root
+    /// or to this node's own user, or comes from another machine, which is let in only by a node
+    /// that was told to trust them all.
     Trusted,
-    /// It may do neither: it belongs to this user, as far as the kernel can tell.
+    /// The other end may do neither: it belongs to this user, as far as the kernel can tell.
     Other(Option<u32>),
 }
 
@@ -152,7 +152,7 @@ fn read(answer: &[u8]) -> Option<Socket> {
     (kind == BY_FAMILY).then_some(Socket { state, owner })
 }
 
-/// The same, out of the table of all connections.
+/// Who has the socket at the other end, by the table of all connections.
 fn look_up(theirs: SocketAddr, ours: SocketAddr) -> Option<SocketOwner> {
     ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().find_map(|table| {
         let table = fs::read_to_string(table).ok()?;
@@ -208,7 +208,7 @@ mod tests {
             let own = ask(ours, theirs).unwrap();
             assert!(own != owner && own.map(|owner| owner.user) == me, "{address}");
             drop(dialled);
-            // It says so itself: nobody has to read the table.
+            // The kernel itself says that the socket is gone: nobody has to read the table.
             assert_eq!(ask(theirs, ours), Some(None), "{address}");
             assert_eq!(look_up(theirs, ours), None, "{address}");
         }

@@ -37,25 +37,25 @@ macro_rules! reasons {
 }
 
 reasons! {
-    /// It did not introduce itself in time, or fell silent in the middle of a message.
+    /// The other end did not introduce itself in time, or fell silent in the middle of a message.
     Silent = "silent",
-    /// It ended before it was let in.
+    /// The other end hung up before it was let in.
     Vanished = "vanished",
-    /// It does not speak this protocol, or speaks it wrongly.
+    /// The other end does not speak this protocol, or speaks it wrongly.
     Garbage = "garbage",
-    /// It announced a message that is too long.
+    /// The other end announced a message that is too long.
     Oversized = "oversized",
-    /// It speaks another version.
+    /// The other end speaks another version.
     Protocol = "protocol",
-    /// It belongs to another cluster.
+    /// The other end belongs to another cluster.
     Cluster = "wrong_cluster",
-    /// It is no member of the cluster.
+    /// The other end is no member of the cluster.
     NotMember = "not_member",
-    /// A node, at one that keeps no log.
+    /// A node dialled this one, which keeps no log.
     NoLog = "no_log",
     /// Another process with its node id is connected.
     Duplicate = "duplicate_node",
-    /// It came back with another data directory.
+    /// A node came back with another data directory.
     Directory = "other_directory",
     /// There are too many clients.
     Full = "full",
@@ -65,31 +65,32 @@ reasons! {
     SlowClient = "slow_client",
     /// Another process answered at the address of a member.
     Misdialled = "misdialled",
-    /// It is not encrypted, and connections with this node are.
+    /// The other end does not encrypt, and connections with this node are encrypted.
     Unencrypted = "unencrypted",
-    /// It is encrypted, and this node has no certificates.
+    /// The other end encrypts, and this node has no certificates.
     Encrypted = "encrypted",
-    /// It showed no certificate.
+    /// The other end showed no certificate.
     NoCertificate = "no_certificate",
-    /// Its certificate is from a CA that is not trusted here.
+    /// The other end's certificate is from a CA that is not trusted here.
     OtherCa = "other_ca",
-    /// Its certificate has expired.
+    /// The other end's certificate has expired.
     Expired = "expired_certificate",
-    /// Its certificate is not valid yet, or a clock is wrong.
+    /// The other end's certificate is not valid yet, or a clock is wrong.
     NotYetValid = "certificate_not_yet_valid",
-    /// Its certificate is not one for what it does, or cannot be used at all.
+    /// The other end's certificate is not one for what it does, or cannot be used at all.
     Certificate = "bad_certificate",
-    /// Its certificate names another bearer.
+    /// The other end's certificate names another bearer.
     Bearer = "other_name",
     /// A process of another user, without a certificate, as a node.
     OtherUser = "other_user",
-    /// It does not trust the certificate of this node.
+    /// The other end does not trust the certificate of this node.
     Distrusted = "distrusted",
 }
 
 impl Reason {
-    /// Whether it happens where all is well: a relay that is to keep the log is dialled before it has
-    /// heard of that. A probe of the port, or a client that another node has answered first, hangs up without a word.
+    /// Whether such a refusal happens where all is well: a relay that is to keep the log is dialled
+    /// before it has heard of that. A probe of the port, or a client that another node has answered
+    /// first, hangs up without a word.
     fn is_usual(self) -> bool {
         matches!(self, Self::NoLog | Self::Vanished)
     }

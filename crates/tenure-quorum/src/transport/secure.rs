@@ -268,8 +268,8 @@ impl Session {
         None
     }
 
-    /// That the other end would still be let in: its certificate has not run out, and its CA is one
-    /// of those that are trusted now. While nothing is said or heard, nobody need be judged.
+    /// Checks that the other end would still be let in: its certificate has not run out, and its CA
+    /// is one of those that are trusted now. While nothing is said or heard, nobody need be judged.
     fn check(&mut self) -> io::Result<()> {
         let generation = self.credentials.generation();
         let now = clock::wall();

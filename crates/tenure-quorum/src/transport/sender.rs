@@ -20,7 +20,7 @@ pub(crate) const PEER_BOUND: Bound = Bound { packets: 4096, bytes: 32 << 20 };
 /// What may wait for a client; beyond it the client is dropped. One process may lead so many
 /// elections that the end of another is thousands of frames for it.
 pub(crate) const CLIENT_BOUND: Bound = Bound { packets: 65_536, bytes: 8 << 20 };
-/// The same for a relay, behind which there are many such processes.
+/// What may wait for a relay, behind which there are many such processes.
 pub(crate) const MEMBER_BOUND: Bound = Bound { packets: 1 << 20, bytes: 128 << 20 };
 
 /// The way to another node. Dropping it ends the connection and its task.
@@ -111,7 +111,7 @@ fn packet(frame: &NodeFrame) -> Option<Packet> {
 #[derive(Debug, Clone)]
 pub struct ClientSender {
     pub(crate) way: Channel,
-    /// Whether it can put the parts of a long answer together.
+    /// Whether the client can put the parts of a long answer together.
     pub(crate) reads_parts: bool,
     /// Set for a process of another user: it is not told the sessions of others.
     pub(crate) veiled_for: Option<Incarnation>,

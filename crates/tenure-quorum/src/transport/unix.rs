@@ -24,7 +24,7 @@ const SENDING: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
 pub(crate) struct Unix {
     /// Tells when there is something to read.
     socket: AsyncFd<OwnedFd>,
-    /// The same socket, which tells when there is room.
+    /// A second handle of the socket, which tells when there is room.
     room: OnceLock<AsyncFd<OwnedFd>>,
 }
 
@@ -94,7 +94,7 @@ impl AsFd for Unix {
     }
 }
 
-/// Its successor is `unsafe` and asks for just what `OwnedFd` promises.
+/// The successor of `with_interest` is `unsafe`, and asks for just what `OwnedFd` promises.
 #[allow(deprecated)]
 fn register(socket: OwnedFd, interest: Interest) -> io::Result<AsyncFd<OwnedFd>> {
     AsyncFd::with_interest(socket, interest)

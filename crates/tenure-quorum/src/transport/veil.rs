@@ -13,7 +13,7 @@ use crate::wire::{NodeFrame, Push};
 /// Stands for every process but the one that is told.
 pub(crate) const NOBODY: Incarnation = Incarnation::from_random(0);
 
-/// The same frame, for the eyes of this process.
+/// A frame as this process may see it: the sessions of all others are hidden.
 pub(crate) fn veil(frame: NodeFrame, process: Incarnation) -> NodeFrame {
     let hide = |session: &mut SessionId| {
         if session.process != process {

@@ -24,11 +24,11 @@ pub struct Host {
 pub enum Dialler {
     /// A node of the quorum.
     Node {
-        /// Its id.
+        /// The node's id.
         id: NodeId,
-        /// Its name.
+        /// The node's name.
         name: NodeName,
-        /// Its data directory.
+        /// The number of the node's data directory.
         directory: u64,
         /// Where the others reach it, `host:port`: it may have moved.
         #[serde(default)]
@@ -36,13 +36,13 @@ pub enum Dialler {
     },
     /// A relay, which asks for itself and for the processes that it serves.
     Member {
-        /// Its id.
+        /// The relay's id.
         id: NodeId,
-        /// Its name.
+        /// The relay's name.
         name: NodeName,
-        /// Its data directory.
+        /// The number of the relay's data directory.
         directory: u64,
-        /// Where it is.
+        /// Where the relay is.
         #[serde(default)]
         at: Location,
     },
@@ -68,7 +68,7 @@ pub struct Hello {
     /// Always false: an older node would send [`NodeFrame::Board`](super::NodeFrame::Board) otherwise.
     #[serde(default)]
     pub reads_boards: bool,
-    /// Whether it understands [`Reply::Part`](super::Reply::Part).
+    /// Whether the process understands [`Reply::Part`](super::Reply::Part).
     #[serde(default)]
     pub reads_parts: bool,
     /// The versions of the cluster that it speaks; an older program does not say.
@@ -93,23 +93,23 @@ pub struct Welcome {
     pub protocol: u16,
     /// Version of its software.
     pub software: String,
-    /// Its cluster.
+    /// The node's cluster.
     pub cluster: ClusterId,
-    /// Its id.
+    /// The node's id.
     pub id: NodeId,
-    /// Its name.
+    /// The node's name.
     pub name: NodeName,
     /// This start of its process.
     pub incarnation: Incarnation,
     /// Where it runs.
     pub host: Host,
-    /// Its unix socket, for processes on the same machine.
+    /// The node's unix socket, for processes on the same machine.
     pub socket: Option<String>,
     /// Clients that it serves, this one included: if they lose it together, each looks for another
     /// node a little later than the one before it.
     #[serde(default)]
     pub clients: u32,
-    /// Whether it understands [`Question::Unsubscribe`](super::Question::Unsubscribe).
+    /// Whether the node understands [`Question::Unsubscribe`](super::Question::Unsubscribe).
     #[serde(default)]
     pub forgets: bool,
     /// To a process on the same machine: other nodes there, each by its address and its unix socket.
@@ -167,7 +167,7 @@ pub enum Rejected {
     Directory {
         /// The node that dialled.
         id: NodeId,
-        /// Its name.
+        /// The name of the node that dialled.
         name: NodeName,
     },
     /// Nodes ask those that keep the log.

@@ -24,7 +24,8 @@ use crate::{
 
 /// Events taken in before what follows from them is carried out: a burst shares one flush.
 const BURST: usize = 64;
-/// The same for what clients ask, which takes little time as a rule, and never more than this.
+/// Like [`BURST`], for what clients ask. Questions take little time as a rule, and no more of them
+/// are taken in after [`MOMENT`].
 const QUESTIONS: usize = 256;
 const MOMENT: Duration = Duration::from_millis(5);
 /// So few questions take no time that counts: what follows from them leaves together with the rest.

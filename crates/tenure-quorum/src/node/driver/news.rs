@@ -5,8 +5,8 @@ use tenure_replica::RaftRole;
 
 use super::Driver;
 
-/// It is written when all that follows from it is on its way: a line takes as long as a message between
-/// two nodes.
+/// News is logged only when all that follows from it is on its way: writing a line takes as long as
+/// a message between two nodes.
 pub(super) enum News {
     /// The process of a node.
     Dead {

@@ -36,9 +36,9 @@ pub(super) struct Peers {
     pub(super) asking: JoinSet<Hearsay>,
     /// This node, if it founds a cluster or has founded the one that it is in.
     pub(super) founder: Option<Founder>,
-    /// When it may ask those which it waits for.
+    /// When this founder may next ask the nodes that it waits for.
     pub(super) asks_at: Moment,
-    /// What it was last told of the cluster that the others are in.
+    /// What this founder was last told of the cluster that the others are in.
     pub(super) told: String,
     /// Nodes that an operator says are elsewhere than the log has them.
     moved: BTreeMap<NodeName, Move>,
@@ -158,8 +158,8 @@ impl Peers {
     /// talks to the nodes that its contact named, and to those that dial it, until the log says more.
     pub(super) fn wanted(&self, members: &Members) -> BTreeMap<NodeId, String> {
         if members.iter().len() == 0 {
-            // Those may all have left before the log came. Whoever has it dials this node, and sends it when
-            // it is answered.
+            // The acquaintances may all have left before the log came. Whoever has the log dials
+            // this node, and sends it when it is answered.
             let dialled = self.said.iter().map(|(id, address)| (*id, address.clone()));
             let known = self.acquaintances.iter();
             let known = known.map(|(id, name, addr)| (*id, self.address(*id, name, addr)));
@@ -167,7 +167,7 @@ impl Peers {
         }
         let votes = |id: NodeId| members.get(id).is_some_and(|m| m.role == Role::Voter);
         let i_vote = votes(self.me);
-        // They joined while this node was away.
+        // These nodes joined while this one was away.
         let strangers = self.said.iter().filter(|(id, _)| **id >= members.next_id());
         let strangers = strangers.map(|(id, address)| (*id, address.clone()));
         members
@@ -208,7 +208,7 @@ impl Driver {
         if let Some(moved) = self.peers.settle_moves(ledger)
             && let Err(error) = self.notes.write_moved(moved)
         {
-            // It counts for longer than it should, and is written when the node starts the next time.
+            // The move counts for longer than it should, and is written down at the next start.
             tracing::warn!(%error, "cannot write down that the log knows where nodes have moved");
         }
     }
@@ -392,10 +392,10 @@ mod tests {
         let mut peers = Peers::new(id(2), BTreeMap::new(), vec![contact], BTreeMap::new());
         let contact = BTreeMap::from([(id(1), at("a"))]);
         assert_eq!(peers.update(&Ledger::new(Members::default())), Some(contact.clone()));
-        // It joined after this node, and may be left when the contact is not.
+        // Node 3 joined after this node, and may still be there when the contact is not.
         let with_another = contact.into_iter().chain([(id(3), at("c"))]).collect();
         assert_eq!(peers.on_address(id(3), at("c")), Some(with_another));
-        // To it, every id is one that anybody may claim.
+        // To a node without a log, every id is one that anybody may claim.
         let mut dials = BTreeMap::new();
         for number in 4..1000 {
             dials = peers.on_address(id(number), at("x")).unwrap_or(dials);

@@ -31,7 +31,7 @@ pub(super) fn listens(address: &str) -> Duration {
 }
 
 impl Driver {
-    /// It must stop. `outside` says that its cluster goes on without it.
+    /// The node must stop. `outside` says that its cluster goes on without it.
     pub(super) fn end(&mut self, why: String, outside: bool) {
         self.voice.ends(outside);
         self.stop = Some(Some(why));
@@ -47,7 +47,7 @@ impl Driver {
     /// A node of another cluster calls this one, or refuses it although this one waits for it.
     pub(super) fn on_stranger(&mut self, at: String, is_peer: bool) {
         let now = clock::moment();
-        // It calls again, or is called.
+        // Nothing is lost by waiting: the stranger calls again, or is called.
         let is_early = is_peer && now < self.peers.asks_at;
         if is_early || !self.is_unsettled() || !self.peers.asking.is_empty() {
             return;

@@ -88,7 +88,8 @@ async fn the_replica_hears_once_of_relays_that_come_one_after_another() {
     assert_eq!(driver.next_members(), None);
 }
 
-/// It read nothing else, and did not hear that it was to end, before all of them had their answers.
+/// Regression: the node read nothing else, and did not hear that it was to end, before all
+/// questions had their answers.
 #[tokio::test]
 async fn a_node_reads_on_and_can_be_ended_while_clients_ask_very_much() {
     const QUESTIONS: usize = 1000;
@@ -108,8 +109,8 @@ async fn a_node_reads_on_and_can_be_ended_while_clients_ask_very_much() {
     assert!((1..QUESTIONS).contains(&answered), "{answered}");
 }
 
-/// It waited until the node had dealt with all of them, or for five milliseconds, at each step between
-/// the death of a leader and the word to the next one.
+/// Regression: what follows from a write waited until the node had dealt with all questions, or for
+/// five milliseconds, at each step between the death of a leader and the word to the next one.
 #[tokio::test]
 async fn what_follows_from_a_write_does_not_wait_until_a_crowd_was_answered() {
     const CROWD: usize = 100;

@@ -51,7 +51,7 @@ fn a_snapshot_under_way_is_given_up_when_the_node_ends() {
     disk.meanwhile(2, move || book.close());
     let received = Persist { snapshot: Some(snapshot(20, 1, 5 << 20)), ..entries([]) };
     assert!(storage.persist(&[received]).is_err());
-    // That part is flushed, and nothing else is done.
+    // The first part is flushed, and nothing else is done.
     assert_eq!(disk.steps(), before + 3);
     drop(storage);
     let (_storage, restored) = Storage::open_in(files(), 4096).unwrap();

@@ -214,7 +214,7 @@ fn a_relay_that_is_to_keep_the_log_begins_it_or_can_begin_it_again() {
         let done = begin_log(&on(&disk)).is_ok();
         for seed in 0..8 {
             let image = disk.after_power_cut(&mut Dice(seed));
-            // It starts as a relay, and is enrolled once more.
+            // The node starts as a relay, and is enrolled once more.
             if image.list().unwrap().iter().any(|name| name == VOTERS) {
                 begin_log(&on(&image)).unwrap();
             }

@@ -25,7 +25,7 @@ const SEGMENT_BYTES: u64 = 4096;
 struct UsedDirectory {
     path: PathBuf,
     model: Model,
-    /// The same without the last batch.
+    /// The model without the last batch.
     earlier: Model,
     _temporary: TempDir,
 }
@@ -42,7 +42,7 @@ fn worked(last_batch: &Persist) -> UsedDirectory {
     worked_with(2, last_batch)
 }
 
-/// The same with more votes before the last batch, which moves it to another place.
+/// Like [`worked`], with so many votes before the last batch, which moves it to another place.
 fn worked_with(votes: u64, last_batch: &Persist) -> UsedDirectory {
     // These tests start thousands of times and lose no power: in memory when there is such a
     // directory, because each start flushes.

@@ -138,7 +138,7 @@ impl FakeDisk {
         state.meanwhile = Some((state.steps + steps, Arc::new(happens)));
     }
 
-    /// The same disk for the next process after a kill: nothing is lost, nothing is flushed.
+    /// The disk as the next process finds it after a kill: nothing is lost, nothing is flushed.
     pub(super) fn after_kill(&self) -> Self {
         let mut state = self.state().clone();
         state.fail_at = None;

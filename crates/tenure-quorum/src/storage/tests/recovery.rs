@@ -100,7 +100,7 @@ fn a_new_cluster_has_begun_or_its_node_does_not_start() {
             let context = format!("step {step}, seed {seed}");
             let image = disk.after_power_cut(&mut Dice(seed));
             let mut here = check(&image, &context);
-            // It is done once more, and the power fails again.
+            // The node begins anew once more, and the power fails again.
             image.fail_after(1 + seed, Failure::PowerCut);
             let _ = begin_anew(&mut here, ClusterId::new(9), &state);
             let image = image.after_power_cut(&mut Dice(seed));

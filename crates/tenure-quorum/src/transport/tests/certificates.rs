@@ -95,7 +95,7 @@ async fn each_wrong_certificate_is_refused_with_a_reason_of_its_own() {
     assert!(why.contains("client n1") && why.contains("node n1"), "{why}");
     let why = refusal(&rig, ca.credentials(&node("n3")), &as_node, Reason::Bearer).await;
     assert!(why.contains("node n3, and cannot speak as node n1"), "{why}");
-    // Its own name, and the id of another: the ledger knows which node has that id.
+    // A node gives its own name, and the id of another: the ledger knows which node has that id.
     let borrowed = node_hello("n3", 1);
     let why = refusal(&rig, ca.credentials(&node("n3")), &borrowed, Reason::Bearer).await;
     assert!(why.contains("id 1"), "{why}");
@@ -298,13 +298,14 @@ async fn a_connection_ends_with_the_certificate_that_it_was_made_with() {
     parted(&one, &mut two).await;
     let refusals = two.transport.refusals();
     eventually("a counter", || refusals.count(Reason::Expired) > 0).await;
-    // It comes back with another certificate, without a restart.
+    // The first node comes back with another certificate, without a restart.
     ca.issue("short", &node("n1"));
     two.up(1).await;
     one.assert_reaches(&mut two).await;
 }
 
-/// They ended with it, and those of all nodes together when their certificates had been issued together.
+/// Regression: connections ended with the old certificate, and those of all nodes together when
+/// their certificates had been issued together.
 #[tokio::test]
 async fn connections_outlive_a_certificate_that_was_replaced_in_time() {
     const LIFE: i64 = 6;

@@ -27,7 +27,7 @@ pub(super) const PROCESS: Incarnation = Incarnation::from_random(0xdead);
 /// A process in a role; killed when dropped.
 pub(super) struct Helper {
     child: Child,
-    /// What it said when it was ready.
+    /// What the process said when it was ready.
     pub(super) ready: String,
 }
 

@@ -28,7 +28,7 @@ struct Firewall {
     forgets: Arc<Notify>,
     /// Connections that it has seen.
     seen: Arc<AtomicU32>,
-    /// It passes on nothing new either.
+    /// The firewall passes on no new connection either.
     is_shut: Arc<AtomicBool>,
 }
 
@@ -173,7 +173,7 @@ async fn a_process_that_is_heard_keeps_its_place_whoever_comes_under_its_identit
         while refused < 3 || begun.elapsed() < limit {
             two.send(node_id(1), &numbered(2, 1, 1));
             sleep(Duration::from_millis(10)).await;
-            // It sees no end.
+            // The first node sees no end of its connection: `has_heard` would panic.
             has_heard(&mut one, 0);
             while let Ok(event) = other.events.try_recv() {
                 refused += u32::from(matches!(event, TransportEvent::Rejected { .. }));

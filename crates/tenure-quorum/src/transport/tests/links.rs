@@ -169,7 +169,7 @@ async fn a_node_that_falls_silent_is_given_up() {
     two.until(down).await;
     assert!(begun.elapsed() >= Duration::from_millis(350), "{:?}", begun.elapsed());
     assert_eq!(two.transport.refusals().count(Reason::Silent), 1);
-    // It comes back by itself.
+    // The link comes back by itself.
     one.assert_reaches(&mut two).await;
 }
 

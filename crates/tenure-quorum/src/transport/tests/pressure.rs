@@ -225,7 +225,7 @@ async fn a_client_in_the_process_says_and_hears_the_same_frames() {
     let answer = NodeFrame::Answer { number: 5, reply: Reply::Pong };
     to.send(answer.clone());
     assert_eq!(end.frames.recv().await, Some(answer.clone()));
-    // It does not read: its channel ends after what was sent.
+    // The client does not read: its channel ends after what was sent.
     for _ in 0..70_000 {
         to.send(answer.clone());
     }

@@ -146,7 +146,7 @@ async fn another_user_speaks_for_itself_only_and_learns_nobodys_session() {
     let NodeFrame::Push(push) = frame(2) else { panic!("{:?}", frame(2)) };
     assert_eq!(push.holder, Some(SessionId { process: NOBODY, number: 0 }));
     assert_eq!(push.next, push.holder);
-    // Its own is how it learns that it leads.
+    // The client's own session is not hidden: by that it learns that it leads.
     assert_eq!(frame(3), NodeFrame::Contests(vec![(election, seen(own))]));
 }
 
