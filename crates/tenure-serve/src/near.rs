@@ -33,7 +33,7 @@ pub(crate) fn is_called(host: &str) -> bool {
     address.is_ok() || name.eq_ignore_ascii_case("localhost")
 }
 
-/// Whether it works, whatever others do.
+/// Whether the node behind this client works, whatever other nodes do.
 pub(crate) async fn is_alive(client: &Client) -> bool {
     matches!(timeout(PROBE, client.ask(Question::Ping)).await, Ok(Ok(Reply::Pong)))
 }

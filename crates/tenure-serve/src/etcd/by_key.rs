@@ -58,7 +58,7 @@ impl Port {
             vec![same(Property::Value(value.clone())), same(Property::Session(Some(session)))];
         let (value, bound) = (Some(value), Bound::To(session));
         let put = Put { key: key.clone(), value, session: bound, tell: false };
-        // One that is there already keeps its age, and is not written again to say the same.
+        // A key that is there already keeps its age, and is not written again to say the same.
         let otherwise = vec![Operation::Put(put)];
         self.transact(Transaction { conditions, otherwise, ..Transaction::default() }).await?;
         let mine = self.find_one(key.to_vec()).await?.ok_or_else(Status::no_lease)?;
@@ -66,7 +66,7 @@ impl Port {
             first = self.is_first(name, mine.record.created) => first?,
             lost = self.lost(session, own_lease) => return Err(lost),
         }
-        // While it waited, its lease may have run out.
+        // While the caller waited, its lease may have run out.
         let mine = self.find_one(key.to_vec()).await?.ok_or_else(Status::no_lease)?;
         candidacy.keep();
         let rev = signed(mine.record.created.get());

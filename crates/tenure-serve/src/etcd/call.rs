@@ -170,7 +170,7 @@ impl Call {
         call: impl FnOnce(Responses) -> F,
     ) -> Self {
         let between = Arc::new(Channel::default());
-        // It was never asked.
+        // A new call was never polled, so it counts as woken.
         between.state().is_woken = true;
         let told = Responses { speech, between: between.clone() };
         let call = call(told.clone());
@@ -181,7 +181,7 @@ impl Call {
         }
     }
 
-    /// What it says next; none when it has said everything.
+    /// What the call says next; none when it has said everything.
     pub(super) fn poll_next(&mut self, cx: &Context<'_>) -> Poll<Option<Frame<Bytes>>> {
         let mut state = self.between.state();
         if let Some(frame) = state.said.pop_front() {

@@ -12,11 +12,11 @@ use tokio::net::TcpStream;
 /// At the other end of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Caller {
-    /// Its address, or the network of one that has many.
+    /// The caller's address, or the network of a caller that may have many.
     from: IpAddr,
-    /// The user of this machine that it belongs to, as far as the kernel can tell.
+    /// The user of this machine that the caller belongs to, as far as the kernel can tell.
     pub(super) user: Option<u32>,
-    /// It shows who it is, or nobody has to.
+    /// The caller shows who it is, or nobody has to.
     is_trusted: bool,
 }
 
@@ -46,7 +46,7 @@ impl Caller {
         Ok(Self { from: Ipv4Addr::LOCALHOST.into(), user, is_trusted })
     }
 
-    /// Whether it is for this port to find out who it is.
+    /// Whether this port has to find out by itself who the caller is.
     pub(super) fn is_unknown(self) -> bool {
         !self.is_trusted
     }

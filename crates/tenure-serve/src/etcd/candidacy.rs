@@ -29,7 +29,8 @@ struct Contender {
     by: Target,
     /// The lease was taken for this candidacy alone.
     own_lease: bool,
-    /// What it led before that, it leads on: it was told so.
+    /// The latest revision when the candidacy began. What the caller led before that, it goes on
+    /// leading: it was told so.
     since: Revision,
     turn: Turn,
 }
@@ -83,7 +84,7 @@ impl Contender {
                 let _ = wish(Command::Transact(delete)).await;
             }
             Target::Name(election) => {
-                // It may lead by now, and nobody was told.
+                // The candidate may lead by now, and nobody was told.
                 let withdraw = Command::Withdraw { session, election: election.clone() };
                 if let Ok(Outcome::Refused(Refusal::Leads { token, .. })) = wish(withdraw).await
                     && token > Token::from(since)

@@ -123,7 +123,7 @@ impl Port {
             return Err(Status::new(Code::Unknown, "tenure: an unexpected answer"));
         };
         let urls = |node: &NodeName| -> Option<Vec<String>> {
-            // Its own may not be written down yet.
+            // This port's own URLs may not be written down yet.
             if *node == self.name {
                 return Some(self.urls.clone());
             }

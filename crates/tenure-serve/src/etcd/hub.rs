@@ -165,8 +165,8 @@ impl Hub {
         while known.changes.len() > known.unheard.0
             && (known.changes.len() > MOST || known.bytes > BYTES)
         {
-            // Those of the last revision stay, however many: everybody is about to look at them, and
-            // would ask the node for them instead.
+            // The changes of the last revision stay, however many: everybody is about to look at
+            // them, and would ask the node for them instead.
             let is_older = |change: &mut Arc<Change>| Some(change.revision) != last;
             let Some(change) = known.changes.pop_front_if(is_older) else { break };
             known.bytes -= change.bytes();
@@ -364,7 +364,7 @@ impl Hub {
         };
         let next = match since {
             Since::Number(number) => Since::Number(number.max(end)),
-            // It is still to come.
+            // The revision that was asked for is still to come.
             Since::Revision(revision) if revision > until => since,
             Since::Revision(_) => Since::Number(end),
         };
@@ -373,7 +373,7 @@ impl Hub {
         let (mut bytes, numbers) = (0, first + at as u64..);
         let wanted = known.changes.range(at..).zip(numbers);
         for (change, number) in wanted.filter(|(change, _)| keys.contain(&change.key)) {
-            // Those of one revision are told together.
+            // The changes of one revision are told together.
             let last = batch.changes.last().map(|change| change.revision);
             if let Some(last) = last.filter(|last| bytes >= ENOUGH && *last != change.revision) {
                 return Some(Batch {

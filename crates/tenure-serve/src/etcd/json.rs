@@ -17,7 +17,7 @@ pub(super) fn read<T: DeserializeOwned + Default>(text: &[u8]) -> Result<T, serd
     serde_json::from_value(plain(serde_json::from_slice(text)?))
 }
 
-/// The same of a message that was parsed.
+/// Like [`read`], for a message that was parsed already.
 pub(super) fn understand<T: DeserializeOwned>(message: Value) -> Result<T, serde_json::Error> {
     serde_json::from_value(plain(message))
 }
@@ -233,7 +233,7 @@ pub(super) mod filters {
 mod tests {
     use crate::etcd::messages::LeaseRequest;
 
-    /// That is how `etcdctl` shows it.
+    /// `etcdctl` shows the id of a lease in hexadecimal.
     #[test]
     fn the_id_of_a_lease_in_hexadecimal_is_told_from_nonsense() {
         let error = super::read::<LeaseRequest>(br#"{"ID":"7727defec83bb555"}"#).unwrap_err();

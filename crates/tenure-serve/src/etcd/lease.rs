@@ -146,7 +146,7 @@ impl Port {
         self.check(caller, session).await?;
         // Of a later revision it is not known that the lease lived.
         let (header, sent) = (Some(self.header_now()), Instant::now());
-        // One that may have run out may have been granted again elsewhere, with another length.
+        // A lease that may have run out may have been granted again elsewhere, with another length.
         let known = self.known_lease(session);
         let length = match known.filter(|lease| lease.renewed.elapsed() < lease.length) {
             Some(lease) => Some(lease.length),
@@ -179,7 +179,7 @@ impl Port {
         let Some((lease, keys)) = known else {
             return Ok(LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() });
         };
-        // It lives, so one that should be over was renewed through another node.
+        // The lease lives, so if it should be over by now, it was renewed through another node.
         let left = lease.length.checked_sub(lease.renewed.elapsed()).unwrap_or(lease.length);
         let keys = keys.iter().filter(|key| request.keys && key.first() != Some(&OWN));
         let keys = keys.map(|key| key.to_vec()).collect();

@@ -33,7 +33,8 @@ fn refused() -> Status {
 }
 
 impl Port {
-    /// The same user on another machine is somebody else.
+    /// A caller's name as an owner includes the boot id: the same user on another machine is
+    /// somebody else.
     fn name_of(&self, caller: Caller) -> Option<Blob> {
         if !caller.is_unknown() {
             return None;

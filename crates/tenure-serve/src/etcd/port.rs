@@ -69,7 +69,7 @@ pub(super) struct Port {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Lease {
     pub(super) length: Duration,
-    /// When it was last asked here to be renewed, and was.
+    /// When this port sent the last grant or renewal of the lease that succeeded.
     pub(super) renewed: Instant,
 }
 

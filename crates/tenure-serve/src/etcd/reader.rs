@@ -48,9 +48,9 @@ pub struct Source {
 pub struct Kept {
     /// The key.
     pub key: Vec<u8>,
-    /// Its value.
+    /// The key's value.
     pub value: Vec<u8>,
-    /// Whether it ends with a lease.
+    /// Whether the key ends with a lease.
     pub lease: bool,
 }
 
@@ -141,7 +141,7 @@ impl Reader {
             let why = said("grpc-message").filter(|why| !why.is_empty());
             return Err(why.unwrap_or_else(|| String::from("that is no etcd")).into());
         }
-        // Its length stands before the message.
+        // A flag and the message's length stand before the message.
         let message = body.to_bytes();
         Ok(T::decode(message.get(5..).unwrap_or_default())?)
     }
@@ -151,7 +151,7 @@ async fn begin(
     socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
 ) -> Result<SendRequest<Full<Bytes>>, AnyError> {
     let (etcd, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(socket)).await?;
-    // It ends with the reader, and what goes wrong there is told to whoever asks.
+    // The connection ends with the reader, and what goes wrong there is told to whoever asks.
     tokio::spawn(connection);
     Ok(etcd)
 }

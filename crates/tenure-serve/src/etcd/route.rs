@@ -209,7 +209,7 @@ async fn carry_out(
             streamed(said, |said, told| async move {
                 tokio::select! {
                     served = watch::serve(&port, said, &told) => served,
-                    // It goes on at another node, where changes arrive.
+                    // The client goes on watching at another node, where changes arrive.
                     () = port.without_quorum(), if wants_leader => Err(Status::no_leader()),
                 }
             })
@@ -269,7 +269,7 @@ async fn look(port: &Port, caller: Caller, asked: &Parts) -> Response<Answer> {
     }
 }
 
-/// It is there, and asked with these methods only.
+/// The answer for a path that exists, but takes only these methods.
 fn not_allowed(methods: &'static str) -> Response<Answer> {
     let body = Answer::text("Method Not Allowed\n");
     let mut response = respond(StatusCode::METHOD_NOT_ALLOWED, PLAIN, body);

@@ -139,7 +139,7 @@ impl From<Refusal> for Status {
 impl From<ClientError> for Status {
     fn from(error: ClientError) -> Self {
         match error {
-            // Whether it was carried out is not known: clients look before they do it again.
+            // The request may or may not have been carried out: clients look before they repeat it.
             ClientError::Unknown { .. } => Self::timed_out().because(&error),
             // What was asked for is too long for one answer, say: etcd has no words for that.
             ClientError::Refused { why } => {

@@ -100,7 +100,7 @@ impl Requests {
                 length += frame.data_ref().map_or(0, Bytes::len);
             }
         };
-        // One that goes on for ever is cut.
+        // A request that goes on for ever is cut.
         let _ = timeout(HEARD_OUT, rest).await;
     }
 

@@ -155,7 +155,7 @@ mod tests {
 
     use super::*;
 
-    /// Regression: it was said that no key could be read.
+    /// Regression: the error said that no key could be read.
     #[test]
     fn a_key_that_cannot_be_used_is_called_by_its_curve() {
         let dir = std::env::temp_dir().join(format!("tenure-p521-{}", std::process::id()));

@@ -35,7 +35,7 @@ const CALLERS: usize = 1000;
 pub struct Users {
     /// None: everybody who reaches it.
     passwords: Option<BTreeMap<String, String>>,
-    /// What they show once they have logged in, by user.
+    /// The token that each user shows once it has logged in.
     tokens: OnceLock<BTreeMap<String, String>>,
     /// Each is taken while a password of that caller is looked at, so that one who guesses delays nobody
     /// else.
@@ -137,7 +137,7 @@ impl Users {
     fn login_of(&self, caller: Caller) -> Arc<Mutex<()>> {
         let mut logins = self.logins.lock().unwrap_or_else(PoisonError::into_inner);
         if logins.len() >= CALLERS {
-            // Those that nobody waits for are as good as new.
+            // Locks that nobody waits for are as good as new.
             logins.retain(|_, login| Arc::strong_count(login) > 1);
         }
         logins.entry(caller).or_default().clone()

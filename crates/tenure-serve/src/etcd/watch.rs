@@ -146,7 +146,7 @@ impl Watches<'_> {
             let cancelled =
                 WatchResponse { header, watch_id, canceled: true, ..Default::default() };
             self.told.tell(&cancelled).await;
-            // It may have been the only one that had not come so far.
+            // The cancelled watch may have been the only one that had not come so far.
             return self.progress().await;
         }
         if request.progress_request.is_some() && !self.all.is_empty() {
@@ -229,7 +229,7 @@ impl Watches<'_> {
     /// Tells what has changed for these watches.
     async fn go_on(&mut self, watches: &[i64]) {
         for &id in watches {
-            // It may have been cancelled meanwhile.
+            // The watch may have been cancelled meanwhile.
             let Some(watch) = self.all.get_mut(&id) else { continue };
             if let Some(Place { next, until, round }) = watch.ear.listen() {
                 (watch.since, watch.until, watch.round) = (Since::Number(next), until, round);

@@ -62,8 +62,8 @@ impl Target {
         self.text(name).map(|text| parse(name, text)).transpose()
     }
 
-    /// The same where a word with nothing behind it says as much as no word: a script asks for the
-    /// first page as for the others.
+    /// Like [`Self::value`], but a word with nothing behind it says as much as no word: a script
+    /// asks for the first page as for the others.
     pub(super) fn value_if_any<T: FromStr<Err: Display>>(
         &self,
         name: &str,

@@ -61,7 +61,7 @@ impl AtLeader {
     }
 }
 
-/// The same lines after so much time, in which nobody may have renewed anything.
+/// These lines as they stand after so much time, in which nobody may have renewed anything.
 fn older(lines: &[ElectionLine], by: Duration) -> Vec<ElectionLine> {
     let mut lines = lines.to_vec();
     for line in &mut lines {

@@ -44,7 +44,7 @@ pub(super) struct Standing {
     pub(super) lead: Option<Lead>,
     /// Until when the client may believe, at the latest.
     pub(super) told: Moment,
-    /// When it last gave a sign of life.
+    /// When the client last gave a sign of life.
     pub(super) checked: Moment,
     /// The connection is gone: nothing is told any more, and nobody is known to lead.
     pub(super) over: bool,

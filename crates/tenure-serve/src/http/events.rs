@@ -61,7 +61,7 @@ const LOOK: Duration = Duration::from_secs(2);
 struct Entry {
     push: Arc<Push>,
     what: EntryKind,
-    /// Its data, once somebody reads it: a hundred thousand may come that nobody does.
+    /// The entry's data, once somebody reads it: a hundred thousand may come that nobody reads.
     text: OnceLock<String>,
 }
 
@@ -159,8 +159,8 @@ impl Past {
             (None, _) => return,
             (Some(view), "unknown") if view != "unknown" => "quorum_lost",
             (Some("unknown"), view) if view != "unknown" => "quorum_restored",
-            // It changed while no node was heard, or the store tells no more: what happened
-            // meanwhile is in its history, if there is one.
+            // The election changed while no node was heard, or the store tells no more: what
+            // happened meanwhile is in its history, if there is one.
             _ if push.events.is_empty() && before != Some(known) => "now",
             _ => return,
         };
@@ -208,7 +208,7 @@ pub(crate) struct Hub {
 pub(super) struct Filter {
     /// One election only.
     pub(super) only: Option<ElectionName>,
-    /// It has heard everything up to this event.
+    /// The reader has heard everything up to this event.
     pub(super) last: Option<String>,
     /// Also what is kept from before.
     pub(super) past: bool,

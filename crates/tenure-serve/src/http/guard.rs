@@ -22,11 +22,11 @@ use crate::near::is_called;
 /// One connection.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Caller {
-    /// Where it comes from.
+    /// Where the connection comes from.
     pub(super) other: SocketAddr,
-    /// Where it arrived.
+    /// Where the connection arrived.
     pub(super) own: SocketAddr,
-    /// It showed a certificate that this port trusts.
+    /// The caller showed a certificate that this port trusts.
     pub(super) is_certified: bool,
 }
 
@@ -238,7 +238,7 @@ mod tests {
             (vec![host], "not_json"),
             (vec![("host", "evil.example"), json], "other_host"),
             (vec![("host", "evil.example"), json, ("origin", "http://evil.example")], "other_host"),
-            // It would be let in, but for the connection: there is none.
+            // This request would be let in, but it has no real connection, and so no user.
             (vec![host, json, ("origin", "http://127.0.0.1:7480")], "other_user"),
         ] {
             assert_eq!(code(&asked("POST", &headers), "127.0.0.1", None), expected, "{headers:?}");

@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 
 use super::body::{Body, streamed};
 
-/// Its type.
+/// The content type of such an answer.
 const LINES: &str = "application/x-ndjson";
 /// Lines that wait for a reader who does not read; with more it counts as gone.
 const UNREAD: usize = 64;

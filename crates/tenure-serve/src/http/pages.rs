@@ -117,7 +117,7 @@ async fn alive(state: &State) -> Response<Body> {
     verdict(alive, &json!({ "alive": alive }))
 }
 
-/// Whether it knows what a quorum, or its store, says.
+/// Whether this process knows what a quorum, or its store, says.
 async fn ready(state: &State) -> Response<Body> {
     // What a node knows of its quorum shows in its view of any election.
     let usual = state.contends.first().map(|(election, _)| election.clone());

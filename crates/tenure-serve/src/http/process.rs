@@ -20,7 +20,8 @@ pub(super) struct Claim {
     pub(super) pid: i32,
     /// Ticks from the start of its machine to its own.
     pub(super) started: Option<u64>,
-    /// Its machine's boot id, a dot, and its pid namespace as `/proc/self/ns/pid` names it.
+    /// The boot id of the process's machine, a dot, and its pid namespace as `/proc/self/ns/pid`
+    /// names it.
     pub(super) host: Option<String>,
 }
 
@@ -37,7 +38,7 @@ impl Process {
     ) -> Result<Self, String> {
         let found = tokio::task::spawn_blocking(move || find(other, own, claim)).await;
         let handle = found.map_err(|error| error.to_string())??;
-        // Its successor is `unsafe` and asks for just what `OwnedFd` promises.
+        // The successor of `with_interest` is `unsafe`, and asks for just what `OwnedFd` promises.
         #[allow(deprecated)]
         let handle = AsyncFd::with_interest(handle, Interest::READABLE);
         handle.map(Self).map_err(|error| error.to_string())

@@ -49,7 +49,7 @@ pub struct Places {
 /// Why a server cannot listen.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// It would be open to others.
+    /// The port would be open to others.
     #[error(
         "{address} can be reached from other machines, and the port asks for neither a token nor \
          a certificate"
@@ -88,7 +88,7 @@ pub struct Bound {
     certificates: Option<Arc<Certificates>>,
     address: Option<SocketAddr>,
     is_open: bool,
-    /// It answers, and waits to hear what it is to know.
+    /// Set once the server answers, and waits to hear its [`Setup`].
     begun: Option<oneshot::Sender<Setup>>,
     farewell: Farewell,
 }
@@ -147,7 +147,7 @@ impl Bound {
         Some(format!("{scheme}://{}/", self.address?))
     }
 
-    /// Whether it listens anywhere.
+    /// Whether the server listens anywhere.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.is_open

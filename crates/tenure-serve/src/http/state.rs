@@ -40,16 +40,16 @@ const SELDOM: Duration = Duration::from_secs(2);
 pub enum Reach {
     /// Through a node in this process.
     Node {
-        /// The way to it.
+        /// The way to the node.
         end: LocalClient,
-        /// Its socket file, or its address: candidates must outlive this process, so they come from
-        /// outside.
+        /// The node's socket file, or its address: candidates must outlive this process, so they
+        /// come from outside.
         endpoint: Endpoint,
         /// Certificates for connections with the quorum.
         certificates: Option<Files>,
-        /// Its cluster.
+        /// The node's cluster.
         cluster: ClusterId,
-        /// This process starts it again when it stops, and has other work meanwhile.
+        /// This process starts the node again when it stops, and has other work meanwhile.
         is_kept: bool,
     },
     /// Through whichever of these nodes answers.

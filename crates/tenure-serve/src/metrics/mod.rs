@@ -84,7 +84,7 @@ pub(crate) struct Scene {
     pub(crate) views: [usize; 3],
     /// Who contends in this process.
     pub(crate) contends: Vec<(ElectionName, String)>,
-    /// What they lead.
+    /// What the candidates of this process lead.
     pub(crate) held: Vec<OwnTenure>,
     /// How long renewals of their leases took.
     pub(crate) renewals: Times,

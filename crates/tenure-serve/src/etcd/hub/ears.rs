@@ -212,7 +212,7 @@ mod tests {
         let _other = ears.add(&Keys::one("b"), &listener, 3);
         ears.wake(b"a/1", None);
         assert_eq!(woken(&listener), [1, 2]);
-        // They have not listened since, so that a caller who never looks gathers nothing.
+        // The ears have not listened since, so that a caller who never looks gathers nothing.
         ears.wake(b"a/1", None);
         assert!(woken(&listener).is_empty());
         one.listen();

@@ -42,7 +42,7 @@ use crate::etcd::{
 struct Node {
     ledger: Mutex<Ledger>,
     changed: Notify,
-    /// It has no time for a watch that asks for itself.
+    /// The node has no time for a watch that asks for itself.
     is_busy: AtomicBool,
 }
 
@@ -355,7 +355,7 @@ async fn whoever_hears_of_many_deletions_at_once_need_not_ask_the_node() {
     assert_eq!(caller.changes(keys.len()).await, [vec![revision; keys.len()]]);
 }
 
-/// It was told that what it had not looked at yet was forgotten.
+/// Regression: a quiet watch was told that changes which it had not looked at yet were forgotten.
 #[tokio::test]
 async fn a_quiet_watch_outlasts_a_change_of_more_than_the_node_remembers() {
     let node = Arc::new(Node::default());
