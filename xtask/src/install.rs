@@ -106,7 +106,7 @@ const SERVERS: &[(&str, &str, &str)] = &[
     ("java", "default-jre-headless", "ZooKeeper runs on it"),
     // No program but an archive; a full path is found as it is.
     ("/usr/share/java/zookeeper.jar", "zookeeper", "the tests hold elections on a real ZooKeeper"),
-    // Its programs lie in a directory with the version in its name.
+    // The programs of PostgreSQL lie in a directory with the version in its name.
     ("/usr/share/doc/postgresql/copyright", "postgresql", "the tests hold elections on it"),
     ("pgbouncer", "pgbouncer", "the tests put a pooler before PostgreSQL"),
     ("faketime", "faketime", "the tests set the clock of PostgreSQL with it"),
@@ -401,7 +401,7 @@ const POLICY: &str = "/usr/sbin/policy-rc.d";
 impl NoServices {
     fn begin() -> Self {
         use std::os::unix::fs::PermissionsExt;
-        // One that is there already is the machine's own, and stays.
+        // A policy that is there already is the machine's own, and stays.
         let ours = !Path::new(POLICY).exists()
             && fs::write(POLICY, "#!/bin/sh\nexit 101\n").is_ok()
             && fs::set_permissions(POLICY, fs::Permissions::from_mode(0o755)).is_ok();
@@ -423,7 +423,7 @@ fn package(name: &str, purpose: &str) -> Outcome {
     packages(&[(name, purpose)])
 }
 
-/// The same with several at once, each with what it is for.
+/// Like [`package`], for several at once, each with what it is for.
 fn packages(wanted: &[(&str, &str)]) -> Outcome {
     let names: Vec<&str> = wanted.iter().map(|(name, _)| *name).collect();
     let by_hand = format!("run `apt-get install {}` as root, then try again", names.join(" "));

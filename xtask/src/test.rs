@@ -85,7 +85,7 @@ pub(crate) fn run(args: &TestArgs) -> Outcome {
     install::git()?;
     install::components()?;
     install::nextest()?;
-    // They come over the network while the compiler works.
+    // The servers come over the network while the compiler works.
     let servers = (!args.quick).then(|| thread::spawn(install::servers));
     // Tests say there what this machine cannot do.
     let not_done = install::workspace().join("target/tmp/not-done");
@@ -164,7 +164,7 @@ fn plan(args: &TestArgs) -> Plan {
     ];
     let lint = ["clippy", "--workspace", "--all-targets", &jobs, "--", "-D", "warnings"];
     let mut beside = vec![cargo("lint", None, &lint)];
-    // Its `-j` is the number of tests at a time, which `.config/nextest.toml` says.
+    // For nextest, `-j` is the number of tests at a time, which `.config/nextest.toml` says.
     let mut tests = vec!["nextest", "run", "--workspace", "--build-jobs", &jobs[2..]];
     if args.quick {
         tests.extend(["-E", QUICK]);
@@ -226,7 +226,7 @@ fn cargo(name: &'static str, env: Option<(&'static str, &'static str)>, args: &[
 }
 
 impl Step {
-    /// Runs it, and says whether it passed.
+    /// Runs the step, and says whether it passed.
     fn run(&self) -> bool {
         println!("==> {}: {}", self.name, self.alone);
         let begun = Instant::now();
@@ -248,8 +248,8 @@ impl Step {
         self.judge(begun, &verdict)
     }
 
-    /// The same while tests run: it yields the processor to them. Gives what it said when it fails:
-    /// on a terminal, the tests would draw their progress over that.
+    /// Like [`Self::run`] while tests run: the step yields the processor to them. Gives what it
+    /// said when it fails: on a terminal, the tests would draw their progress over that.
     fn run_beside(&self) -> Option<String> {
         let Work::Cargo { args, env } = &self.work else {
             return (!self.run()).then(String::new);
@@ -278,8 +278,8 @@ fn command(args: &[String]) -> Command {
     command
 }
 
-/// The same command, which gets the processor when nobody else wants it. Where the machine has no
-/// `chrt`, or forbids that, it runs like any other.
+/// Wraps a command so that it gets the processor only when nobody else wants it. Where the machine
+/// has no `chrt`, or forbids that, it runs like any other.
 fn at_leisure(command: &Command) -> Command {
     let mut idle = Command::new("sh");
     idle.args(["-c", "chrt -i -p 0 $$; exec \"$@\"", "sh"]);

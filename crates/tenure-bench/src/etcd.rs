@@ -40,7 +40,7 @@ messages! {
     Range {
         key: Vec<u8> = (bytes = "vec", tag = "1");
     }
-    // That a key was never created: the defaults of the fields are `EQUAL` and 0.
+    // The condition that a key was never created: the defaults of the fields are `EQUAL` and 0.
     Compare {
         target: i32 = (int32, tag = "2");
         key: Vec<u8> = (bytes = "vec", tag = "3");

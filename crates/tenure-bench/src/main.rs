@@ -33,8 +33,8 @@ enum Task {
     Failover(failover::FailoverArgs),
     /// Clusters of 3 to 1000 processes: time to form, cost at rest, kills
     Scale(scale::ScaleArgs),
-    /// The same clients of etcd at our nodes and at etcd: what a put, a transaction, a renewal and a
-    /// watch cost, memory, and the first write after the quorum leader was killed
+    /// Identical clients of etcd at our nodes and at etcd: what a put, a transaction, a renewal and
+    /// a watch cost, memory, and the first write after the quorum leader was killed
     Port(port::PortArgs),
     /// Ours beside etcd, ZooKeeper and Redis: until the last of many watchers is told of a new
     /// leader, processor time of a grant and of a renewal

@@ -27,7 +27,7 @@ const PER_SECOND: usize = 4;
 /// For how long at least nothing happens before a kill, so that it hits a calm cluster at
 /// any phase of its keepalives.
 const CALM: Duration = Duration::from_millis(150);
-/// The same in a cluster with relays, which has more to finish.
+/// Like [`CALM`], in a cluster with relays, which has more to finish.
 const CALM_OF_MANY: Duration = Duration::from_millis(500);
 /// How often the leaderships are arranged when they do not stay so.
 const ATTEMPTS: usize = 5;

@@ -117,7 +117,7 @@ impl Process {
     /// kill -9; returns the time just before.
     pub(crate) fn kill(&self) -> u64 {
         let at = now();
-        // It may have ended a moment ago.
+        // The process may have ended a moment ago.
         let _ = pidfd_send_signal(&self.pidfd, Signal::KILL);
         at
     }

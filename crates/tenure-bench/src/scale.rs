@@ -47,7 +47,7 @@ struct Size {
     relay: Option<Cost>,
     /// The election's leader killed: until the successor holds a committed grant.
     grant: Option<Summary>,
-    /// The same until the last live node shows it.
+    /// The election's leader killed: until the last live node shows the successor.
     last: Option<Summary>,
     /// The quorum leader killed: until the quorum has its next one.
     quorum: Option<Summary>,

@@ -61,7 +61,7 @@ impl Candidate {
         Self::start_with(program, url, election, id, ttl, &[])
     }
 
-    /// The same, with more arguments.
+    /// Like [`Candidate::start`], with more arguments.
     ///
     /// # Errors
     /// As [`Candidate::start`].
@@ -94,13 +94,13 @@ impl Candidate {
         Ok(Self { child, lines, id: id.to_owned() })
     }
 
-    /// Under which id it contends.
+    /// The id under which the candidate contends.
     #[must_use]
     pub fn id(&self) -> &str {
         &self.id
     }
 
-    /// Its next line.
+    /// The candidate's next line.
     ///
     /// # Panics
     /// When none comes in time, or it has ended.
@@ -138,13 +138,13 @@ impl Candidate {
         }
     }
 
-    /// Whether it has said something that was not read yet.
+    /// The next line that the candidate has said and that was not read yet, if any. Does not wait.
     #[must_use]
     pub fn has_said(&self) -> Option<Line> {
         self.lines.try_recv().ok()
     }
 
-    /// Sends it a signal; gives the moment before, by the monotonic clock.
+    /// Sends the candidate a signal; gives the moment before, by the monotonic clock.
     pub fn signal(&self, signal: Signal) -> u64 {
         let now = monotonic_nanos();
         if let Some(pid) = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw) {

@@ -129,7 +129,7 @@ impl Proxy {
     /// Ends all connections now.
     pub fn cut(&self) {
         for stream in self.line.open().drain(..) {
-            // One that has ended needs no end.
+            // A connection that has ended needs no end.
             let _ = stream.shutdown(Shutdown::Both);
         }
     }
@@ -210,7 +210,7 @@ fn listen(line: &Arc<Line>, server: u16) -> io::Result<u16> {
 
 fn end(one: &TcpStream, other: &TcpStream) {
     for stream in [one, other] {
-        // One that has ended needs no end.
+        // A connection that has ended needs no end.
         let _ = stream.shutdown(Shutdown::Both);
     }
 }

@@ -73,7 +73,7 @@ impl Drop for Watch {
     fn drop(&mut self) {
         self.over.store(true, SeqCst);
         if let Some(thread) = self.thread.take() {
-            // It has nothing to say.
+            // The thread has no result to give.
             let _ = thread.join();
         }
     }
@@ -118,7 +118,7 @@ pub fn steadily(ttl: Duration, scenario: impl Fn(u32)) {
     }
 }
 
-/// The same for a scenario that waits.
+/// Like [`steadily`], for a scenario that is async.
 ///
 /// # Panics
 /// As [`steadily`].

@@ -68,7 +68,7 @@ async fn etcd_over_tls() {
     let port = free_port().expect("a port");
     let _etcd = etcd(dir.path(), port, &certificate).expect("etcd");
     let trusted = format!("etcds://127.0.0.1:{port}?ca={}", certificate.certificate.display());
-    // It listens before it has elected itself.
+    // etcd listens before it has elected itself.
     let begun = Instant::now();
     while let Err(error) = connect(&trusted).await {
         assert!(begun.elapsed() < PATIENCE, "{error}");
@@ -98,7 +98,7 @@ async fn postgres_over_tls() {
     };
     let root = format!("sslrootcert={}", certificate.certificate.display());
     leads(&url("localhost", &format!("sslmode=verify-full&{root}"))).await;
-    // It vouches for a name, not for this address: `verify-ca` does not mind, `verify-full` does.
+    // The certificate is for a name, not this address: only `verify-full` minds, not `verify-ca`.
     leads(&url("127.0.0.1", &format!("sslmode=verify-ca&{root}"))).await;
     let other_name = refused(&url("127.0.0.1", &format!("sslmode=verify-full&{root}"))).await;
     assert!(other_name.to_lowercase().contains("certificate"), "{other_name}");

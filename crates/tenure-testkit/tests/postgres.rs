@@ -101,7 +101,7 @@ async fn renewals_tell_nobody() {
     });
     assert!(heard <= 1, "{heard} notifications in {renewed} renewals");
     assert!(leadership.check().is_ok());
-    // The same listener does hear what there is to hear.
+    // A listener of this kind does hear what there is to hear.
     let heard = listen(&server, || {
         drop(leadership);
         while !server.sql(&format!("{expires} AND expires_at > 'epoch'")).expect("a row").is_empty()

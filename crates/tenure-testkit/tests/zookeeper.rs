@@ -203,7 +203,8 @@ async fn who_observes_hears_of_each_change_and_a_waiter_of_the_one_before_it() {
     assert!(led.revision >= next.revision);
 }
 
-/// Its candidacy was remembered for ever, and a candidate does not watch who leads.
+/// Regression: the candidacy of a lost session was remembered for ever, and a candidate does not
+/// watch who leads.
 #[tokio::test]
 async fn who_has_lost_its_session_hears_of_the_next_leader() {
     let dir = tempfile::tempdir().unwrap();
@@ -224,8 +225,8 @@ async fn who_has_lost_its_session_hears_of_the_next_leader() {
     assert!(look().await.token_of(two.session).is_some());
 }
 
-/// It was renewed as if it were alone still: by a write, which proves nothing of what a follower
-/// has told its leader.
+/// Regression: a session was renewed as if the server were still alone: by a write, which proves
+/// nothing of what a follower has told its leader.
 #[tokio::test]
 async fn a_server_that_is_not_alone_any_more_is_given_the_time_to_report() {
     let dir = tempfile::tempdir().unwrap();

@@ -115,7 +115,7 @@ async fn follow(client: &mut Client, args: &CandidateArgs, lease: i64) -> io::Re
                 Some(kv) if event.kind == 0 => {
                     say(&format!("seen {} {}", now(), kv.create_revision));
                 }
-                // It was deleted.
+                // The key was deleted.
                 _ => return Ok(()),
             }
         }

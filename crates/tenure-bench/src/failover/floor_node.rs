@@ -292,7 +292,7 @@ impl Node {
         match kind {
             Kind::PreVoted => {
                 self.ask(Kind::Vote, Kind::Voted)?;
-                // Its own vote, while the others flush theirs.
+                // This node flushes its own vote, while the others flush theirs.
                 self.log.append()
             }
             Kind::Voted => self.replicate(),

@@ -23,7 +23,7 @@ pub(super) enum Servers {
 }
 
 impl Servers {
-    /// Those of one of [`STORES`]. `tenure` is the program whose nodes are measured.
+    /// Starts the servers of one of [`STORES`]. `tenure` is the program whose nodes are measured.
     pub(super) fn start(store: &str, tenure: &Path, dir: &Path) -> io::Result<Self> {
         let dir = dir.join(format!("peers-{store}"));
         let _ = std::fs::remove_dir_all(&dir);

@@ -11,7 +11,7 @@ use std::{
 pub struct Certificate {
     /// The certificate, in PEM.
     pub certificate: PathBuf,
-    /// Its key, in PEM.
+    /// The certificate's key, in PEM.
     pub key: PathBuf,
 }
 

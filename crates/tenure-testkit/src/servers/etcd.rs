@@ -36,8 +36,8 @@ impl Etcd {
         Self::timed(dir, members, Some(STEADY))
     }
 
-    /// The same with this heartbeat and election timeout, in milliseconds; with none, those that
-    /// etcd has by itself.
+    /// Like [`Etcd::start`], with this heartbeat and election timeout, in milliseconds; with none,
+    /// those that etcd has by itself.
     ///
     /// # Errors
     /// As [`Etcd::start`].
@@ -135,7 +135,7 @@ impl Etcd {
         self.restart_elsewhere(at, self.ports[at].0)
     }
 
-    /// The same, where clients do not look for it.
+    /// Like [`Etcd::restart`], but on this port, where clients do not look for the member.
     ///
     /// # Errors
     /// When it does not get ready.

@@ -20,7 +20,7 @@ use super::{Server, free_port, others};
 /// A running API server.
 #[derive(Debug)]
 pub struct Kubernetes {
-    /// Its process.
+    /// The API server's process.
     pub server: Server,
     port: u16,
     storage: String,
@@ -41,7 +41,7 @@ impl Kubernetes {
         let dir = tempfile::tempdir()?;
         let tokens = format!("{},admin,1,system:masters\n{},nobody,2\n", Self::ADMIN, Self::NOBODY);
         fs::write(dir.path().join("tokens.csv"), tokens)?;
-        // It signs the tokens of service accounts, and the certificates of clients.
+        // The issuer signs the tokens of service accounts, and the certificates of clients.
         let mut issuer = Command::new("openssl");
         issuer.args(["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=clients"]);
         said(issuer.args(["-keyout", "issuer.key", "-out", "issuer.crt"]).current_dir(&dir), "")?;
@@ -113,7 +113,7 @@ impl Kubernetes {
         )
     }
 
-    /// The same with all that a kubeconfig says about the cluster.
+    /// Like [`Kubernetes::url_of`], with all that a kubeconfig says about the cluster.
     ///
     /// # Errors
     /// When it cannot be written.

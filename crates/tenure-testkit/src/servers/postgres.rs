@@ -72,7 +72,7 @@ impl Postgres {
         Self::start_other(&programs()?, settings)
     }
 
-    /// The same with the programs in this directory and not Debian's, such as
+    /// Like [`Postgres::start`], with the programs in this directory and not Debian's, such as
     /// [`others`](super::others) finds.
     ///
     /// # Errors
@@ -92,7 +92,8 @@ impl Postgres {
         postgres.up()
     }
 
-    /// The same, with a wall clock that [`Postgres::set_clock`] can set: by Debian's libfaketime.
+    /// Like [`Postgres::start`], with a wall clock that [`Postgres::set_clock`] can set: by
+    /// Debian's libfaketime.
     ///
     /// # Errors
     /// As [`Postgres::start`].
@@ -202,7 +203,7 @@ impl Postgres {
         self.port
     }
 
-    /// Its URL, for the superuser.
+    /// The server's URL, for the superuser.
     #[must_use]
     pub fn url(&self) -> String {
         format!("postgres://postgres@127.0.0.1:{}/postgres?sslmode=disable", self.port)
@@ -232,19 +233,19 @@ impl Postgres {
 
     fn signal_all(&self, signal: Signal) {
         for process in self.processes() {
-            // One that has ended needs no signal.
+            // A process that has ended needs no signal.
             let _ = kill_process(process, signal);
         }
     }
 
-    /// Freezes all of it.
+    /// Freezes all processes of the server.
     pub fn freeze(&self) {
         // First the one that could start others.
         self.signal_all(Signal::STOP);
         self.signal_all(Signal::STOP);
     }
 
-    /// Lets it go on.
+    /// Lets the frozen server go on.
     pub fn thaw(&self) {
         self.signal_all(Signal::CONT);
     }

@@ -78,13 +78,13 @@ impl Server {
         log.lines().rev().take(20).collect::<Vec<_>>().join("\n")
     }
 
-    /// Its process.
+    /// The id of the server's process.
     #[must_use]
     pub fn pid(&self) -> Option<Pid> {
         i32::try_from(self.child.id()).ok().and_then(Pid::from_raw)
     }
 
-    /// Sends it a signal.
+    /// Sends the server a signal.
     pub fn signal(&self, signal: Signal) {
         if let Some(pid) = self.pid() {
             // A process that has ended needs no signal.

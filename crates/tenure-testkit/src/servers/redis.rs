@@ -31,7 +31,8 @@ impl Redis {
         Self::start_other(Path::new("redis-server"), dir, options)
     }
 
-    /// The same with another program than Debian's, such as [`others`](super::others) finds.
+    /// Like [`Redis::start`], with another program than Debian's, such as [`others`](super::others)
+    /// finds.
     ///
     /// # Errors
     /// As [`Redis::start`].
@@ -52,7 +53,7 @@ impl Redis {
         self.restart_as(None)
     }
 
-    /// The same, as a replica of the Redis on that port.
+    /// Like [`Redis::restart`], as a replica of the Redis on that port, if one is given.
     ///
     /// # Errors
     /// When it does not get ready.
@@ -113,13 +114,13 @@ impl Redis {
         ask(self.port, &[], words)
     }
 
-    /// Its process.
+    /// The id of the server's process.
     #[must_use]
     pub fn pid(&self) -> Option<Pid> {
         self.server.as_ref().and_then(Server::pid)
     }
 
-    /// Sends it a signal.
+    /// Sends the server a signal.
     pub fn signal(&self, signal: Signal) {
         if let Some(server) = &self.server {
             server.signal(signal);

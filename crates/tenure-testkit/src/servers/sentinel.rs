@@ -41,8 +41,8 @@ impl Sentinels {
         Self::begin(dir, None)
     }
 
-    /// The same with a password for all, as container images set it up; and the sentinels do not
-    /// say who they are, as before version 6.2.
+    /// Like [`Sentinels::start`], with a password for all, as container images set it up; and the
+    /// sentinels do not say who they are, as before version 6.2.
     ///
     /// # Errors
     /// As [`Sentinels::start`].

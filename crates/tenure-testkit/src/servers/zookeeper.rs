@@ -141,7 +141,7 @@ impl ZooKeeper {
         self.ports[0].client
     }
 
-    /// Their processes.
+    /// The ids of the servers' processes.
     #[must_use]
     pub fn pids(&self) -> Vec<Pid> {
         self.servers.iter().flatten().filter_map(Server::pid).collect()

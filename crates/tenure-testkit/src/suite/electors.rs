@@ -175,7 +175,7 @@ pub async fn duplicates_never_lead_together(store: &Store) {
     let leadership = elected(&mut one).await;
     let mut two = campaign(&second, "twins", "same");
     match tokio::time::timeout(store.ttl, two.elected()).await {
-        // It waits, like any other.
+        // The second candidate waits, like any other.
         Err(_) => {}
         Ok(Err(Error::Refused(Refusal::DuplicateCandidate { .. }))) => {
             two = campaign(&second, "twins", "other");

@@ -60,8 +60,8 @@ pub async fn conforms(store: &Store, program: &Path) {
     conforms_with_many_at(store, program, store.ttl).await;
 }
 
-/// The same for a store that writes once for each election that it renews: many are held with
-/// this lease.
+/// Like [`conforms`], for a store that writes once for each election that it renews: the scenario
+/// with many elections holds them with the lease `ttl`.
 ///
 /// # Panics
 /// When the store does not conform.
@@ -95,8 +95,8 @@ pub async fn holds_a_crowd(store: &Store, candidates: usize) {
     .await;
 }
 
-/// The same with a thousand elections of one candidate, for a store that grants them well within
-/// `store.ttl`.
+/// Like [`holds_a_crowd`], with a thousand elections of one candidate, for a store that grants them
+/// well within `store.ttl`.
 ///
 /// # Panics
 /// When the store does not conform.

@@ -129,7 +129,7 @@ pub fn paused_holder_notices_first(store: &Store, program: &Path, attempt: u32) 
     holder.signal(Signal::CONT);
     let next = holder.next();
     assert!(next.event.starts_with("lost:") && next.token == token, "{next:?}");
-    // It has lost, not resigned: it contends on.
+    // The old holder has lost, not resigned: it goes on contending.
     drop(waiting);
     assert!(holder.says("elected").token > elected.token);
 }

@@ -106,8 +106,8 @@ pub fn never_two_leaders_through(
     never_two_leaders(Pair::start(store, program, election, &[]), store, trouble);
 }
 
-/// The same with candidates of which nothing but the lease tells that they are dead, and which
-/// reach the store only as its URL says, as from another machine.
+/// Like [`never_two_leaders_through`], with candidates of which nothing but the lease tells that
+/// they are dead, and which reach the store only as its URL says, as from another machine.
 pub(super) fn never_two_leaders_afar_through(
     store: &Store,
     program: &Path,

@@ -34,7 +34,7 @@ fn an_object_refuses_whoever_was_paused() {
     let (place, object) = (bucket.place(), env!("CARGO_BIN_EXE_testkit-object"));
     for guarded in [true, false] {
         let (second, first) = match guarded {
-            // It has read, and checked, and is paused before it writes.
+            // The old leader has read, and checked, and is paused before it writes.
             true => story_of(dir.path(), |who| format!("exec {object} {place} owner $TOKEN {who}")),
             false => story(dir.path(), |who| {
                 let (port, length) = (place.split('/').next().unwrap_or_default(), who.len());

@@ -60,7 +60,7 @@ fn it_is_waited_out(server: &Kubernetes, name: &str, words: &str) {
     server.kubectl(&words.replace("NAME", name), "").unwrap();
     let next = waiter.says("elected");
     assert!(next.token > token);
-    // Its last renewal may have left a sixth of a lease before it was stopped.
+    // The leader's last renewal may have left a sixth of a lease before it was stopped.
     assert!(
         Duration::from_nanos(next.mono_ns - meddled) >= TTL * 3 / 4,
         "{next:?} after {meddled}"

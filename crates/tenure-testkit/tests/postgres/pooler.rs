@@ -23,7 +23,7 @@ fn pooled(server: &Postgres, dir: &Path) -> (Server, String) {
     );
     let file = dir.join("pgbouncer.ini");
     std::fs::write(&file, config).expect("a configuration");
-    // It does not run as root, and reads nothing that others may not.
+    // `pgbouncer` does not run as root, and reads nothing that others may not.
     let mut command = match rustix::process::geteuid().is_root() {
         true => {
             let open = std::os::unix::fs::PermissionsExt::from_mode(0o755);

@@ -109,7 +109,7 @@ async fn users_that_are_not_let_in() {
     let said = why(&url).await;
     says(&said, false, &["password authentication failed", "28P01", "PGPASSWORD"]);
     assert!(!said.1.contains("wrong"), "the password is told: {}", said.1);
-    // It was taken for silence, and waited for without an end.
+    // Regression: a missing password was taken for silence, and the client waited without an end.
     let said = why(&server.url().replace("postgres@", "guarded@")).await;
     says(&said, false, &["wants a password", "PGPASSWORD"]);
     // From a file, as psql has it.
@@ -120,7 +120,7 @@ async fn users_that_are_not_let_in() {
     std::fs::set_permissions(&file, mode).expect("its mode");
     let url = format!("{}&passfile={}", server.url(), file.display());
     let url = url.replace("postgres@", "guarded@");
-    // It is let in, and may not make tables.
+    // The user is let in, and may not make tables.
     says(&why(&url).await, false, &["permission denied"]);
     let said = why(&server.url().replace("/postgres?", "/nowhere?")).await;
     says(&said, false, &["nowhere", "make the database"]);

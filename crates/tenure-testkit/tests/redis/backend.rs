@@ -101,8 +101,8 @@ async fn who_begins_to_follow_is_told_from_when_on_it_hears() {
     assert_eq!(pushed(&*one.backend).await, Change::Elections(vec![name("e")]));
 }
 
-/// The other connection was given up as well. Redis with too many clients lets no new one in, and
-/// every lease was lost.
+/// Regression: the backend gave up its other connection as well. Redis with too many clients lets
+/// no new one in, and every lease was lost.
 #[tokio::test]
 async fn the_end_of_the_connection_for_hints_costs_no_other_one() {
     let (_dir, redis) = start();
@@ -110,7 +110,7 @@ async fn the_end_of_the_connection_for_hints_costs_no_other_one() {
     assert_eq!(pushed(&*one.backend).await, Change::Everything);
     one.backend.follow(name("e"));
     assert_eq!(pushed(&*one.backend).await, Change::Elections(vec![name("e")]));
-    // Its own connection, and that of whoever asks, which is another one each time.
+    // The backend's own connection, and that of whoever asks, which is another one each time.
     let connections = || {
         let listed = redis.ask(&["CLIENT", "LIST", "TYPE", "normal"]).expect("an answer");
         let ids = listed.lines().filter_map(|line| line.split(' ').next().map(str::to_owned));
@@ -123,7 +123,7 @@ async fn the_end_of_the_connection_for_hints_costs_no_other_one() {
     assert!(!before.is_disjoint(&after), "{before:?} and {after:?}");
 }
 
-/// Redis had too many clients, say: nothing was told until the next connection.
+/// Regression: when Redis had too many clients, say, no change was told until the next connection.
 #[tokio::test]
 async fn changes_are_told_again_when_what_was_in_the_way_has_passed() {
     let (_dir, redis) = start();

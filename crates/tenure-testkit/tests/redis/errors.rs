@@ -141,7 +141,7 @@ async fn elected(backend: &dyn Backend, bid: &Bid) -> Token {
     }
 }
 
-/// It was told that the lease is refused, and held it.
+/// Regression: the process was told that the lease is refused, and yet held it.
 #[tokio::test]
 async fn a_user_who_may_not_send_hints_leads_all_the_same() {
     let (_dir, redis) = start(&[]);
@@ -223,7 +223,7 @@ async fn full_unwritable_and_demoted() {
     let alone = backend.renew(session, held(token)).await.expect_err("a write");
     assert!(alone.to_string().contains("min-replicas-to-write"), "{alone}");
     set("min-replicas-to-write", "0");
-    // It cannot save what it has.
+    // Redis cannot save what it has.
     set("dir", "/proc");
     set("save", "3600 1");
     redis.ask(&["BGSAVE"]).expect("an answer");
