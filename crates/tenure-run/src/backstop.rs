@@ -26,18 +26,18 @@ use crate::{signals::Signals, tree};
 
 /// First argument of such a process.
 pub(crate) const WORD: &str = "__guard";
-/// How often it strikes at most; a process that is being born may have escaped the first time.
+/// How often the backstop kills at most: a process that is being born may escape the first time.
 const ROUNDS: u32 = 100;
 
-/// It, as the front sees it.
+/// The backstop, as the front sees it.
 #[derive(Debug)]
 pub(crate) struct Backstop(Child);
 
 impl Backstop {
-    /// Starts it. The supervisor is to have the other value, and nobody else.
+    /// Starts the backstop. The end of its pipe that is returned is for the supervisor alone.
     pub(crate) fn start() -> io::Result<(Self, OwnedFd)> {
         let (theirs, ours) = io::pipe()?;
-        // One that is stopped does not read, and must not hold up the supervisor.
+        // A backstop that is stopped does not read, and must not hold up the supervisor.
         fcntl_setfl(&ours, OFlags::NONBLOCK)?;
         let mut command = Command::new("/proc/self/exe");
         command.arg0("tenure").arg(WORD).current_dir("/").process_group(0);
@@ -49,18 +49,18 @@ impl Backstop {
         self.0.id()
     }
 
-    /// The front itself does its work from here on.
+    /// Ends the backstop: the front itself does its work from here on.
     pub(crate) fn dismiss(mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// The way from the supervisor to it.
+/// The way from the supervisor to the backstop.
 #[derive(Debug)]
 pub(crate) struct Ward {
     pipe: Option<File>,
-    /// What it was told last.
+    /// The group that the backstop was told last.
     group: Option<u32>,
 }
 
@@ -91,9 +91,9 @@ impl Ward {
     }
 }
 
-/// The whole life of such a process.
+/// The whole life of the backstop.
 pub(crate) fn main() -> ExitCode {
-    // What is sent to everybody is not meant for it.
+    // Signals that are sent to everybody are not meant for the backstop.
     let _signals = Signals::take();
     let _ = rustix::thread::set_name(c"run-guard");
     let lines = io::stdin().lines().map_while(Result::ok);
@@ -125,7 +125,7 @@ mod tests {
         let group = command.id();
         ward.names(Some(group));
         ward.forgets_the_gone();
-        // It ends with its input, and its number is free when it was waited for.
+        // `cat` ends with its input, and its number is free once it was waited for.
         command.wait().unwrap();
         ward.forgets_the_gone();
         ward.names(None);

@@ -71,10 +71,10 @@ pub(crate) struct Time {
 /// What holds when nobody chooses a lease.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Defaults {
-    /// Its length.
+    /// The length of the lease.
     ttl: Ttl,
-    /// Its length where the times that were chosen need more. Beyond that it would be a surprise for how
-    /// long nobody leads after a host is lost.
+    /// The longest lease, where the times that were chosen need more than `ttl`. Beyond that it
+    /// would be a surprise for how long nobody leads after a host is lost.
     longest: Duration,
     /// For so long the store may be silent, whenever that begins, and the work goes on.
     silence: Duration,
@@ -102,17 +102,17 @@ impl Defaults {
         recovery: RECOVERY,
     };
 
-    /// The same where renewals need longer to come through after a silence.
+    /// These defaults, where renewals need longer to come through after a silence.
     pub(crate) fn recovers_in(self, recovery: Duration) -> Self {
         Self { recovery, ..self }
     }
 
-    /// The same where no lease should be shorter than this.
+    /// These defaults, where no lease should be shorter than `shortest`.
     pub(crate) fn at_least(self, shortest: Ttl) -> Self {
         Self { ttl: self.ttl.max(shortest), longest: self.longest.max(shortest.get()), ..self }
     }
 
-    /// The same where no lease may be longer than this.
+    /// These defaults, where no lease may be longer than `longest`.
     pub(crate) fn at_most(self, longest: Ttl) -> Self {
         Self { ttl: self.ttl.min(longest), longest: self.longest.min(longest.get()), ..self }
     }
@@ -138,7 +138,7 @@ pub(crate) struct Budget {
     pub(crate) drift: Drift,
     /// From the soft stop to the hard kill.
     pub(crate) stop_timeout: Duration,
-    /// The same when renewals stay away, and the lease runs out.
+    /// From the soft stop to the hard kill when renewals stay away, and the lease runs out.
     pub(crate) stop_at_risk: Duration,
     /// From the hard kill to the deadline.
     pub(crate) kill_margin: Duration,
@@ -173,7 +173,7 @@ impl Budget {
         }
     }
 
-    /// The same with what a lease has to stop the command when it is too short for the usual time.
+    /// This budget with less time to stop at risk, for a lease too short for the usual time.
     fn hurried(self, ttl: Ttl) -> Self {
         Self { stop_at_risk: self.stop_timeout.min(ttl.get() / 4), ..self }
     }

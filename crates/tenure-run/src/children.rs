@@ -58,7 +58,7 @@ impl Kind {
 #[derive(Debug, Clone, Copy)]
 struct Child {
     kind: Kind,
-    /// When it is killed; the machine has its own idea for the command and its two hooks.
+    /// When the child is killed; the machine decides that for the command and its two hooks.
     until: Option<Moment>,
 }
 
@@ -66,7 +66,7 @@ struct Child {
 #[derive(Debug)]
 pub(crate) struct Inheritance {
     pub(crate) stdin: OwnedFd,
-    /// That is a terminal, and this process group has it.
+    /// Standard input is a terminal, and this process group has it.
     pub(crate) terminal: bool,
     pub(crate) front_group: u32,
     /// Signals that are blocked.
@@ -312,7 +312,7 @@ impl Children {
         for pid in self.running.keys() {
             signal_group(*pid, Signal::KILL);
         }
-        // What it cannot find now, the next round may.
+        // A process that is not found now may be found in the next round.
         let _ = tree::kill_all(std::process::id(), &[]);
     }
 

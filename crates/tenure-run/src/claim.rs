@@ -45,7 +45,7 @@ pub(crate) async fn claim(election: &ElectionName) -> Result<Option<Claim>, Stri
             Ok(peer) if peer.uid == geteuid() => format!("process {}", peer.pid.as_raw_nonzero()),
             _ => return Ok(None),
         },
-        // It was asked so often that its queue is full.
+        // The holder of the claim was asked so often that its queue is full.
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => String::from("another process"),
         Err(_) => return Ok(None),
     };

@@ -49,7 +49,7 @@ pub(super) fn keep(
 ) -> Option<JoinHandle<()>> {
     let (Some(node), Store::Quorum(member)) = (node, &settings.store) else { return None };
     let client = elector.client()?.clone();
-    // They fitted when it was started.
+    // The times fitted when the node was started, so they fit now.
     let timing = Timing::choose(settings.chosen_ttl(), None, None).ok()?;
     let config = member.config(timing, settings.budget.drift, settings.realtime);
     let tell = move |vote: Result<(), String>| tell(vote.map_err(|why| own_node::advice(&why)));

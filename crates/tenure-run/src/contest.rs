@@ -127,7 +127,7 @@ fn show(
     node: Option<&Node>,
 ) -> Outcome<()> {
     let Some(reach) = settings.store.reach(node) else {
-        // Its own node has to run first.
+        // The node in this process has to run first.
         return web.as_mut().map_or(Ok(()), tenure_command::web::begin);
     };
     let Some(web) = web.take().filter(Bound::is_open) else { return Ok(()) };

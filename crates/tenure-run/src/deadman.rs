@@ -53,7 +53,7 @@ impl Deadman {
         let deadman = Self::default();
         let watched = deadman.clone();
         let spawned = std::thread::Builder::new().name("deadman".into()).spawn(move || {
-            // It was allowed a moment ago; and ordinary scheduling keeps the deadline, too.
+            // Real time was allowed a moment ago; and ordinary scheduling keeps the deadline, too.
             let _ = realtime.map_or(Ok(()), |first| first());
             watched.watch(&lease, budget, cgroup.as_deref());
         });

@@ -27,12 +27,12 @@ use crate::signals::{self, Signals};
 
 /// First argument of such a process.
 pub(crate) const WORD: &str = "__ear";
-/// Its exit code when somebody wants an end.
+/// The ear's exit code when the user wants an end.
 const TWICE: u8 = 1;
 /// Longest time between two key presses that mean one wish.
 const TOGETHER: Duration = Duration::from_secs(5);
 
-/// It, as the front sees it.
+/// The ear, the process that listens for ctrl-C, as the front sees it.
 #[derive(Debug)]
 pub(crate) struct Ear(Child);
 
@@ -51,7 +51,7 @@ impl Ear {
         self.0.id()
     }
 
-    /// Whether this end of it says that somebody wants one.
+    /// Whether this exit code of the ear says that the user wants an end.
     pub(crate) fn heard(code: u8) -> bool {
         code == TWICE
     }

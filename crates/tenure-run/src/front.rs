@@ -58,8 +58,8 @@ use crate::{
 
 /// Set in the environment of the supervisor.
 pub(crate) const SUPERVISOR: &str = "TENURE_RUN_WARDEN";
-/// Set in the environment of one that takes the place of another: the tenure that was lost, and
-/// why.
+/// Set in the environment of a supervisor that takes the place of another: the tenure that was
+/// lost, and why.
 const LOST: &str = "TENURE_RUN_LOST";
 /// After the deadline the process table is read this soon again, and more and more slowly, for as
 /// long as the supervisor is silent.
@@ -73,7 +73,7 @@ struct Guard {
     until: Moment,
     token: Token,
     cgroup: Option<std::path::PathBuf>,
-    /// It had to act.
+    /// The front had to kill, because the supervisor did not.
     acted: bool,
     /// Something was alive when the lease was over.
     late: bool,
@@ -172,7 +172,7 @@ impl Crew {
             .map_err(|error| Failure::lacking("cannot start the backstop", error))?;
         link.say(&Message::Backstop, Some(pipe.as_fd()))
             .map_err(|error| Failure::lacking("cannot reach the backstop", error))?;
-        // Its end must be the supervisor's alone.
+        // The pipe must end with the supervisor, so nobody else may keep it open.
         drop(pipe);
         let supervisor = start(theirs, manager, lost)
             .map_err(|error| Failure::lacking("cannot start the supervisor", error))?;
@@ -181,7 +181,7 @@ impl Crew {
     }
 }
 
-/// The same program with the same arguments.
+/// Starts the supervisor: this program again, with the same arguments.
 fn start(link: OwnedFd, manager: &Manager, lost: Option<&str>) -> io::Result<u32> {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_else(|| "tenure".into());
@@ -227,7 +227,7 @@ impl Front {
             self.act_in_time();
             self.manager.pass_on();
             if self.manager.asks() {
-                // One that does not answer is given up by the service manager.
+                // A supervisor that does not answer is given up by the service manager.
                 let _ = self.crew.link.say(&Message::Ask, None);
             }
             let Some(end) = self.look_at_children() else { continue };
@@ -328,7 +328,7 @@ impl Front {
                     guard.until = until;
                 }
             }
-            // What it was told before goes on.
+            // The front goes on with what it was told before.
             Err(error) => tracing::error!(%error, "cannot read shared memory"),
         }
     }
@@ -372,7 +372,7 @@ impl Front {
         loop {
             match tree::next_change() {
                 Change::Ended(pid, end) if pid == self.crew.supervisor => return Some(end),
-                // Its number may be another's from now on.
+                // The backstop's number may be another process's from now on.
                 Change::Ended(pid, _)
                     if self.crew.backstop.as_ref().is_some_and(|it| it.pid() == pid) =>
                 {
@@ -408,7 +408,7 @@ impl Front {
         self.look_at_slate();
         let was_armed = self.crew.guard.is_some();
         let how = match end {
-            // It ends by itself when nothing runs; only a fault of ours cuts it short.
+            // The supervisor ends by itself when nothing runs; only a fault of ours cuts it short.
             End::Code(code) if !was_armed || tree::next_change() == Change::Empty => {
                 return Sequel::Exit(code);
             }
@@ -416,7 +416,7 @@ impl Front {
             End::Signal(signal) => format!("the supervisor was killed by signal {signal}"),
         };
         let late = self.kill_the_rest();
-        // Nothing is left that it stood for, and this process may rest for long.
+        // Nothing is left that the lock stood for, and this process may rest for long.
         self.crew.lock = None;
         let why = if late {
             "something that the command had started was still alive when the lease was over, and may \
@@ -467,7 +467,7 @@ impl Front {
                 break;
             }
             while self.next_signal().is_some() {}
-            // The end of a child wakes it; what cannot be killed at all costs little.
+            // The end of a child ends this wait; what cannot be killed at all costs little.
             let wait = Timespec::try_from(pause).ok();
             let _ = poll(&mut [PollFd::new(&self.signals, PollFlags::IN)], wait.as_ref());
             pause = (pause * 2).min(LONGEST);
@@ -475,8 +475,8 @@ impl Front {
         if let Some(group) = &group {
             let _ = std::fs::remove_dir(group);
         }
-        // They would go by themselves, but a machine that was suspended counts their time too
-        // slowly.
+        // The addresses would expire by themselves, but a machine that was suspended counts their
+        // time too slowly.
         address::remove(&self.addresses);
         late
     }
@@ -508,7 +508,7 @@ fn advice(late: bool, had_begun: bool, took_slot: bool) -> String {
     let how = match (took_slot, had_begun) {
         (false, _) => "",
         (true, true) => " with --again: its slot is taken, and its work is not done",
-        // It may have given it back, and somebody else has it.
+        // The supervisor may have given the slot back, and somebody else has it by now.
         (true, false) => "; if its slot is taken by then and the work is not done, add --again",
     };
     format!("{look}start it again{how}")
@@ -516,7 +516,7 @@ fn advice(late: bool, had_begun: bool, took_slot: bool) -> String {
 
 /// The machine, or the supervisor alone, stood still for longer than the lease.
 const STALLED: &str = "stalled";
-/// Somebody has killed it.
+/// Somebody has killed the supervisor.
 const KILLED: &str = "supervisor_killed";
 
 /// The tenure that the supervisor before this one has lost, and why.

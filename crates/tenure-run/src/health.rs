@@ -14,7 +14,7 @@ pub(crate) const NOT_READY: &str = "--ready-check fails; tenure keeps trying";
 pub(crate) enum Finding {
     /// This instance may contend.
     Ready,
-    /// It may not, and people do not know yet.
+    /// This instance may not contend, and people do not know yet.
     NotReady,
     /// The check of the leader has failed so often in a row.
     Failures(u32),
@@ -28,7 +28,7 @@ pub(crate) struct Health {
     interval: Duration,
     most: u32,
     failures: u32,
-    /// It may not contend yet, and people know.
+    /// This instance may not contend yet, and people know.
     waits: bool,
     next: Moment,
     running: bool,
@@ -169,7 +169,7 @@ mod tests {
             assert_eq!(u64::from(health.ended(false)), failures);
         }
         assert!(health.has_failed());
-        // It must be well again before it contends.
+        // The instance must be well again before it contends.
         assert!(health.next_deadline(Phase::Preparing).is_some());
         assert_eq!(health.next_deadline(Phase::Contending), None);
         health.ended(true);

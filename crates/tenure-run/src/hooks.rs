@@ -18,9 +18,9 @@ use crate::{
 /// A program that is run when something happens.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Hook {
-    /// Its file.
+    /// The program's file.
     pub(crate) file: PathBuf,
-    /// Its first arguments.
+    /// The program's first arguments.
     pub(crate) arguments: Vec<String>,
 }
 

@@ -42,7 +42,7 @@ pub(crate) struct Launch {
     pub(crate) told: Option<i32>,
     /// The process that this one must not outlive.
     pub(crate) parent: u32,
-    /// When it is too late to begin.
+    /// The moment from which it is too late to begin.
     pub(crate) before: Option<Moment>,
     /// The control group to begin in.
     pub(crate) cgroup: Option<PathBuf>,
@@ -130,7 +130,7 @@ pub(crate) fn main(mut words: impl Iterator<Item = OsString>) -> ExitCode {
     code.into()
 }
 
-/// The same open file under a number that the command does not inherit.
+/// Opens the file with this number anew, under a number that the command does not inherit.
 fn take_over(number: i32) -> Option<File> {
     let file = File::options().write(true).open(format!("/proc/self/fd/{number}"));
     let _ = nix::unistd::close(number);

@@ -172,7 +172,7 @@ fn foreign_processes() -> Failure {
     )
 }
 
-/// The same image with and without an election.
+/// Becomes the command, so that one image serves with and without an election.
 fn become_command(settings: Settings) -> (u8, Failure) {
     let Some(program) = settings.program else {
         return (FAILED, Failure::usage("there is no command to run", "", "give one after --"));

@@ -41,9 +41,9 @@ pub(crate) struct Machine {
     tree: bool,
     /// The last hard kill of what runs now.
     struck: Option<Moment>,
-    /// How many there were.
+    /// How many hard kills there were.
     strikes: u32,
-    /// It was said why what runs now is to stop.
+    /// The reason to stop what runs now was told already.
     told: bool,
     /// The command of this tenure did not stop by itself.
     killed: bool,
@@ -188,7 +188,7 @@ impl Machine {
         self.effects.push_back(effect);
     }
 
-    /// Whether it leads and nothing speaks against it.
+    /// Whether this process leads, and nothing speaks against that.
     fn leads(&self) -> bool {
         matches!(
             self.phase,
@@ -203,7 +203,7 @@ impl Machine {
 
     fn on_elected(&mut self, deadline: Moment, now: Moment) {
         if self.phase != Phase::Contending {
-            // Too late: it is being given up already.
+            // Too late: the candidacy is being given up already.
             return;
         }
         (self.deadline, self.why, self.end, self.killed) = (Some(deadline), None, None, false);
@@ -261,7 +261,7 @@ impl Machine {
             }
             Phase::Running if self.is_at_risk(now) => self.stop(Cause::AtRisk, now),
             Phase::Running => self.stop(Cause::Exited, now),
-            // What it leaves behind was not asked to stop yet.
+            // What the command leaves behind was not asked to stop yet.
             Phase::Stopping { .. } if self.struck.is_none() => self.soft_stop(),
             _ => {}
         }
@@ -303,7 +303,7 @@ impl Machine {
         }
     }
 
-    /// It waits no longer. That another one leads must be known: callers take that for the job
+    /// Ends the wait. That another candidate leads must be known: callers take that for the job
     /// being done, and it might not be.
     fn give_up(&mut self, now: Moment) {
         self.stop(if self.rival { Cause::TimedOut } else { Cause::Unknown }, now);
@@ -324,7 +324,7 @@ impl Machine {
         self.tree = false;
         match self.phase {
             Phase::Stopping { .. } => self.settle(now),
-            // Its end was told to nobody. Others must not wait for a command that is gone.
+            // The command's end was told to nobody. Others must not wait for one that is gone.
             Phase::Running => self.on_child_exited(End::Code(FAILED), now),
             Phase::Demoting { .. } => self.release(),
             _ => {}
@@ -371,7 +371,7 @@ impl Machine {
 
     fn on_released(&mut self, now: Moment) {
         match self.verdict() {
-            // It was asked to end meanwhile: nobody is elected who is not there any more.
+            // An end was asked for meanwhile: nobody must be elected who is not there any more.
             Verdict::Exit(_) if std::mem::take(&mut self.stays) => {
                 self.act(Effect::Release { stay: false });
             }

@@ -191,7 +191,7 @@ impl Manager {
         }
     }
 
-    /// Whether it is time to ask the supervisor for a sign of life.
+    /// Whether the time has come to ask the supervisor for a sign of life.
     pub(crate) fn asks(&mut self) -> bool {
         let asks = self.due() == Some(Duration::ZERO);
         self.asked |= asks;

@@ -18,7 +18,7 @@ use crate::{
 /// What both have.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Options {
-    /// It was started as `tenure lock`.
+    /// The program was started as `tenure lock`.
     #[arg(skip)]
     pub(crate) is_lock: bool,
     #[command(flatten)]

@@ -9,20 +9,20 @@ use tenure_quorum::{
 };
 use tokio::time::sleep;
 
-/// Pauses between two attempts to start it again.
+/// Pauses between two attempts to start the node again.
 const FIRST: Duration = Duration::from_millis(500);
 const LONGEST: Duration = Duration::from_secs(15);
 
-/// Keeps it running until this future is dropped. `client`, which speaks for this process, goes
-/// back to it from whichever node has served meanwhile. Tells why there is no vote, and when there
-/// is one again.
+/// Keeps the node running until this future is dropped. `client`, which speaks for this process,
+/// goes back to it from whichever node has served meanwhile. Tells why there is no vote, and when
+/// there is one again.
 pub(super) async fn keep(
     mut node: Node,
     config: NodeConfig,
     client: Client,
     tell: impl Fn(Result<(), String>),
 ) {
-    // What it holds is held by this start of the process, whichever of its nodes serves.
+    // What the client holds is held by this start of the process, whichever of its nodes serves.
     let config = NodeConfig { process: Some(client.process()), ..config };
     let (mut missing, mut pause) = (None, FIRST);
     loop {

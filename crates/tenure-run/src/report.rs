@@ -31,7 +31,7 @@ const LAST_WORDS: Duration = Duration::from_millis(300);
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub(crate) enum Event {
-    /// It contends.
+    /// This instance contends.
     Campaigning,
     /// The store has not said anything of use for a while, and why if that is known.
     Unanswered {
@@ -51,17 +51,17 @@ pub(crate) enum Event {
         /// Whether somebody was seen to lead: a store may let nobody lead yet.
         #[serde(skip)]
         rival: bool,
-        /// When the store does so.
+        /// When the store lets nobody lead, in words.
         #[serde(skip)]
         rests: Option<&'static str>,
     },
-    /// It may not contend, or not lead, for now.
+    /// This instance may not contend, or not lead, for now.
     Refused { reason: String },
     /// The quorum lacks the vote of this process.
     VoteMissing { reason: String },
-    /// The quorum has its vote again.
+    /// The quorum has the vote of this process again.
     VoteBack,
-    /// It leads.
+    /// This instance leads.
     Elected { token: Token },
     /// The slot was taken before, by that tenure: nothing is run.
     SlotTaken {
@@ -80,7 +80,8 @@ pub(crate) enum Event {
         #[serde(skip)]
         told: String,
     },
-    /// It leads, that slot was taken before, by that tenure, and --again runs the command all the same.
+    /// This instance leads, the slot was taken before, by that tenure, and `--again` runs the
+    /// command all the same.
     SlotAgain {
         slot: String,
         slot_token: Token,
@@ -88,17 +89,17 @@ pub(crate) enum Event {
         #[serde(skip)]
         asked: String,
     },
-    /// It leads, and a later slot was taken before, by that tenure: nothing is run, and perhaps
-    /// never was.
+    /// This instance leads, and a later slot was taken before, by that tenure: nothing is run, and
+    /// perhaps never was.
     SlotPassed {
         slot: String,
         later: String,
         slot_token: Token,
-        /// It is later than now, or no slot of this kind.
+        /// The slot that was taken is later than now, or is no slot of this kind.
         #[serde(skip)]
         is_stuck: bool,
     },
-    /// Nothing was started for the slot that it took: it is free again, unless there is a reason.
+    /// Nothing was started for the slot that was taken: it is free again, unless there is a reason.
     SlotGivenBack { slot: String, reason: Option<String> },
     /// A renewal was acknowledged; told with -v.
     Renewed { token: Token, remaining_ms: u64 },
@@ -136,13 +137,13 @@ pub(crate) enum Event {
     Demoted { token: Option<Token> },
     /// Something may still act although the lease is over.
     SafetyAlarm { token: Option<Token> },
-    /// It is asked to hand over.
+    /// This instance is asked to hand over.
     HandoverAsked { token: Token },
-    /// It hands over: nothing runs any more.
+    /// This instance hands over: nothing runs any more.
     Handover { token: Token },
-    /// It gives leadership up: nothing runs any more.
+    /// This instance gives leadership up: nothing runs any more.
     Resigned { token: Token },
-    /// It does not lead any more, against its will.
+    /// This instance does not lead any more, against its will.
     Lost { token: Token, reason: &'static str },
     /// A hook has ended.
     HookEnded { hook: &'static str, code: Option<u8>, signal: Option<u8> },
@@ -150,7 +151,7 @@ pub(crate) enum Event {
     HookSkipped { hook: &'static str, reason: &'static str },
     /// The health check failed, so often in a row.
     CheckFailed { failures: u32 },
-    /// It ends.
+    /// This instance ends.
     Exiting {
         code: u8,
         reason: &'static str,
@@ -161,7 +162,7 @@ pub(crate) enum Event {
 }
 
 impl Event {
-    /// Whether it is said with `--quiet`, too.
+    /// Whether the event is told with `--quiet`, too.
     fn is_error(&self) -> bool {
         matches!(self, Self::Refused { .. } | Self::SafetyAlarm { .. } | Self::SlotPassed { .. })
             || matches!(self, Self::Lost { .. } | Self::AtRisk { .. } | Self::Exiting { .. })

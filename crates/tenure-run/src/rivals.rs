@@ -14,9 +14,9 @@ pub(crate) struct Rivals {
     held: Option<Token>,
     /// Another process contends under the same id.
     has_twin: bool,
-    /// It has contended for so long that it would know of its own grant.
+    /// This process has contended for so long that it would know of its own grant.
     waits_long: bool,
-    /// It contends for several elections, and is shown none of them.
+    /// This process contends for several elections, and is shown none of them.
     many: bool,
     queued: bool,
     seen: Option<Sighting>,
@@ -25,7 +25,7 @@ pub(crate) struct Rivals {
     shut_out: Option<String>,
     /// People know that the store is silent.
     told: bool,
-    /// And why.
+    /// People know why the store is silent.
     explained: bool,
 }
 
@@ -46,7 +46,7 @@ impl Rivals {
         }
     }
 
-    /// It contends, perhaps not for the first time.
+    /// This process contends, perhaps not for the first time.
     pub(crate) fn begin(&mut self) {
         (self.queued, self.refused, self.told) = (false, None, false);
         (self.has_twin, self.waits_long) = (false, false);
@@ -62,17 +62,17 @@ impl Rivals {
         (self.held, self.shut_out) = (Some(token), None);
     }
 
-    /// It has contended for a second.
+    /// This process has contended for a second.
     pub(crate) fn wait_long(&mut self) {
         self.waits_long = true;
     }
 
-    /// The store refuses to let it contend, until that is mended or it has a place in the queue.
+    /// The store refuses this process, until that is mended or it has a place in the queue.
     pub(crate) fn shut_out(&mut self, reason: &str) {
         self.shut_out = Some(reason.to_owned());
     }
 
-    /// It may not contend for now.
+    /// This process may not contend for now.
     pub(crate) fn refuse(&mut self, reason: &str, has_twin: bool) {
         self.refused = Some(reason.to_owned());
         self.has_twin |= has_twin;
@@ -121,7 +121,7 @@ impl Rivals {
         silent && !std::mem::replace(&mut self.told, silent)
     }
 
-    /// Whether people were told that.
+    /// Whether people were told that the store is silent.
     pub(crate) fn is_called_silent(&self) -> bool {
         self.told
     }
@@ -158,8 +158,8 @@ impl Rivals {
         Some(Failure::new(Exit::Tool, what, reason, "fix that, and start it again"))
     }
 
-    /// Why it was not elected although nobody else is known to lead. `rests` says when the store
-    /// lets nobody lead for a while.
+    /// Why this process was not elected although nobody else is known to lead. `rests` says when
+    /// the store lets nobody lead for a while.
     pub(crate) fn failure(&self, store: &str, connected: bool, rests: Option<&str>) -> Failure {
         let what = "not elected in time, and whether somebody else leads is not known: nothing ran";
         let vacant = self.seen.as_ref().is_some_and(|sighting| sighting.view == View::Vacant);

@@ -191,7 +191,7 @@ impl Settings {
         }
     }
 
-    /// The same for one partition of the family that the command line names.
+    /// These settings for one partition of the family that the command line names.
     pub(crate) fn of_partition(mut self, partition: u32) -> Outcome<Self> {
         let election = partition_name(self.election.as_str(), partition);
         self.election = election.map_err(|error| {
@@ -239,7 +239,7 @@ impl Settings {
         self.options.time.ttl.map(TtlRange::shortest)
     }
 
-    /// Whether it contends again after a loss.
+    /// Whether this instance contends again after a loss.
     pub(crate) fn stands_by(&self) -> bool {
         self.options.after.stands_by(self.store.voters().is_some())
     }
@@ -264,8 +264,8 @@ impl Options {
 }
 
 impl SequelArgs {
-    /// Whether it contends again after a loss or a hand-over. A voter does unless told otherwise:
-    /// two routine hand-overs would end two of three, and nobody could be elected any more.
+    /// Whether an instance contends again after a loss or a hand-over. A voter does unless told
+    /// otherwise: two routine hand-overs would end two of three, and nobody could be elected again.
     fn stands_by(&self, votes: bool) -> bool {
         let unless_told = votes && self.lost_code.is_none();
         let otherwise = if unless_told { OnLost::Standby } else { OnLost::Exit };

@@ -76,7 +76,7 @@ enum HolderEvent {
 /// A process that holds, or contends for, a partition.
 struct Holder {
     process: u32,
-    /// It was asked to end.
+    /// The process was asked to end.
     leaves: bool,
     /// Waits until others see that it leads, which may never be.
     looks: AbortHandle,
@@ -167,7 +167,7 @@ async fn share(settings: Settings, partitions: u32, output: Output) -> Outcome<u
                 }
             }
             Some(word) = sharer.words.join_next() => {
-                // One that waited in vain was cut short.
+                // A task that waited in vain for its holder to lead was cut short, and has no word.
                 if let Ok((partition, process, word)) = word {
                     sharer.on_word(partition, process, word);
                 }
@@ -294,7 +294,7 @@ impl Sharer {
 fn tell(process: u32, signal: Signal) {
     let pid = pid_of(process);
     if let Some(pid) = pid {
-        // It is not waited for yet, so the number is still its own; dead, it needs no word.
+        // The holder is not waited for yet, so the number is still its own; dead, it needs no word.
         let _ = kill_process(pid, signal);
     }
 }

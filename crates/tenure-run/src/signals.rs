@@ -30,7 +30,7 @@ const BY_KERNEL: i32 = 0x80;
 #[derive(Debug)]
 pub(crate) struct Signals {
     heard: SignalFd,
-    /// Those that were blocked before, as [`release`] wants them.
+    /// The signals that were blocked before, as [`release`] wants them.
     blocked: u64,
 }
 
@@ -51,7 +51,7 @@ impl Signals {
         Ok(Self { heard: SignalFd::with_flags(&heard, flags)?, blocked })
     }
 
-    /// Those that this process was started with as blocked.
+    /// The signals that were blocked when this process was started.
     pub(crate) fn blocked_before(&self) -> u64 {
         self.blocked
     }

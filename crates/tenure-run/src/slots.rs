@@ -45,7 +45,7 @@ pub(crate) struct Work {
     what: Cadence,
     /// When this process was started: it is that tick's work.
     started: WallTime,
-    /// It is to be done although it was done before.
+    /// The work is to be done although it was done before.
     again: bool,
     /// For people, and for the command.
     pub(crate) shown: Value,
@@ -61,14 +61,14 @@ enum Cadence {
     Apart(Duration),
 }
 
-/// What becomes of it.
+/// What becomes of the work.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Answer {
-    /// It is to be done, once that it is begun is recorded.
+    /// The work is to be done, as soon as its beginning is recorded.
     Take(Texts),
-    /// It was done, as far as the version knows that has recorded it.
+    /// The work was done, as far as the version that recorded it knows.
     Done,
-    /// It was begun, and is not done.
+    /// The work was begun, and is not done.
     Undone,
     /// Something later was done, and this perhaps never.
     Passed,
@@ -97,7 +97,7 @@ impl Work {
         Self { what: Cadence::Apart(length), started, again, shown }
     }
 
-    /// Whether it is to be done by the tenure with this token, which belongs to `by`.
+    /// Whether the work is to be done by the tenure with this token, which belongs to `by`.
     pub(crate) fn decide(
         &self,
         recorded: Option<&str>,
@@ -189,7 +189,7 @@ impl Work {
     }
 }
 
-/// The same slot was taken before.
+/// The answer when this very slot was taken before.
 fn done(last: Record<'_>) -> Answer {
     match last.fate {
         Fate::Begun | Fate::Undone => Answer::Undone,

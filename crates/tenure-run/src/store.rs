@@ -119,7 +119,7 @@ impl Store {
         matches!(self, Self::Files(_)).then_some("this user's processes on this machine")
     }
 
-    /// When it lets nobody lead for a while.
+    /// When the store lets nobody lead for a while, in words.
     pub(crate) fn rests(&self) -> Option<&'static str> {
         match self {
             Self::Url(url, _) => store::rests(url),
@@ -127,7 +127,7 @@ impl Store {
         }
     }
 
-    /// When it ends leases later than they are over.
+    /// How much later than others the store ends a lease, in words.
     pub(crate) fn is_late(&self) -> Option<&'static str> {
         match self {
             Self::Url(url, _) => store::is_late(url),
@@ -205,7 +205,7 @@ impl Store {
         })
     }
 
-    /// Why it cannot be contended there.
+    /// The failure for an error that keeps this process from contending at the store.
     pub(crate) fn failed(&self, error: &Error) -> Failure {
         match error {
             Error::Refused(_) | Error::Client(_) | Error::OtherCluster { .. } => {
@@ -320,7 +320,7 @@ mod tests {
             "a quorum: 2 of its 3 peers must run, and all 3 the first time; this is a, others are \
              b=127.0.0.1:2, c=127.0.0.1:3"
         );
-        // It was founded before.
+        // The cluster was founded before.
         assert!(awaited("--join").starts_with("a quorum: 2 of its 3 peers must run; this is a"));
     }
 }

@@ -54,7 +54,7 @@ fn living(root: u32, spared: &[u32]) -> io::Result<Vec<Entry>> {
     for entry in fs::read_dir("/proc")? {
         let name = entry?.file_name();
         if let Some(pid) = name.to_str().and_then(|name| name.parse().ok()) {
-            // It may have ended since the directory was read.
+            // The process may have ended since the directory was read.
             all.extend(Entry::read(pid));
         }
     }
@@ -143,12 +143,12 @@ fn send(entry: &Entry, signal: Signal) {
     let Some(pid) = pid_of(entry.pid) else { return };
     let handle = match pidfd_open(pid, PidfdFlags::empty()) {
         Ok(handle) => Some(handle),
-        // Some container engines forbid it, and older kernels do not have it.
+        // Some container engines forbid pidfds, and older kernels do not have them.
         Err(Errno::PERM | Errno::NOSYS) => None,
         Err(_) => return,
     };
     if Entry::read(entry.pid).is_some_and(|now| now.began == entry.began) {
-        // It may have ended, or belong to another user; the next look tells.
+        // The process may have ended, or belong to another user; the next look tells.
         let _ = match handle {
             Some(handle) => pidfd_send_signal(&handle, signal),
             None => kill_process(pid, signal),
@@ -159,9 +159,9 @@ fn send(entry: &Entry, signal: Signal) {
 /// What became of a child.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// It ended.
+    /// The child ended.
     Ended(u32, End),
-    /// A signal stopped it.
+    /// A signal stopped the child.
     Stopped(u32, i32),
     /// Nothing new, but there are children.
     Nothing,

@@ -41,7 +41,7 @@ impl Announcer {
         let socket = neighbours.then(|| {
             let (family, flags) = (AddressFamily::Packet, SockFlag::SOCK_CLOEXEC);
             let socket = socket(family, SockType::Raw, flags, None)?;
-            // It hears nothing: no protocol was named.
+            // The socket receives nothing: no protocol was named.
             bind(socket.as_raw_fd(), &link)?;
             Ok::<_, io::Error>(socket)
         });
@@ -94,7 +94,7 @@ fn advertisement(own: [u8; 6], ip: Ipv6Addr) -> Vec<u8> {
     frame
 }
 
-/// That of RFC 8200, section 8.1.
+/// The checksum of RFC 8200, section 8.1.
 fn checksum(from: Ipv6Addr, to: Ipv6Addr, message: &[u8]) -> u16 {
     let length = u32::try_from(message.len()).unwrap_or_default().to_be_bytes();
     let pseudo = [&from.octets()[..], &to.octets(), &length, &[0, 0, 0, ICMPV6], message].concat();

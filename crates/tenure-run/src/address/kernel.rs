@@ -34,11 +34,11 @@ const INET6: u8 = 10;
 const PEER: u16 = 1;
 const LOCAL: u16 = 2;
 const CACHE_INFO: u16 = 6;
-/// It is used at once, and not first looked for on other hosts.
+/// Of an address: it is used at once, and not first looked for on other hosts.
 const NO_DUPLICATE_DETECTION: u8 = 0x02;
 /// Of a device: it is up, and has a link.
 const RUNNING: u32 = 0x40;
-/// It has no end.
+/// Of an address: its lifetime has no end.
 const PERMANENT: u8 = 0x80;
 
 const HEADER: usize = 16;

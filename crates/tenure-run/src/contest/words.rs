@@ -20,7 +20,7 @@ pub(super) const SILENCE: Duration = Duration::from_secs(1);
 /// What the store's side says.
 #[derive(Debug)]
 pub(crate) enum News {
-    /// It is connected.
+    /// This process is connected to the store.
     Connected,
     /// A store that answers would have done so by now: to a campaign, or to the first connection.
     Late { contends: bool },
@@ -42,17 +42,17 @@ pub(crate) enum News {
     GivenBack(Result<(), String>),
     /// The quorum has the vote of this process again, or lacks it, and why.
     Vote(Result<(), String>),
-    /// It does not lead any more.
+    /// This process does not lead any more.
     Lost(&'static str),
-    /// It is asked to hand over.
+    /// This process is asked to hand over.
     HandoverAsked,
-    /// It may not contend for now; whether that is because another process has its id.
+    /// This process may not contend for now: why, and whether another process has its id.
     Refused(String, bool),
-    /// It waits, and nobody leads, because the election is paused.
+    /// This process waits, and nobody leads, because the election is paused.
     Paused,
-    /// The store refuses to let it contend, and is asked again and again.
+    /// The store refuses to let this process contend, and is asked again and again.
     ShutOut(String),
-    /// It cannot go on.
+    /// The campaign cannot go on.
     Failed(Failure),
     /// What was held is given up.
     Released,
@@ -87,7 +87,7 @@ impl Bell {
     }
 
     pub(crate) fn ring(&self) {
-        // It can only fail when it rings already.
+        // The write can only fail when the bell rings already.
         let _ = rustix::io::write(&*self.0, &1u64.to_ne_bytes());
     }
 

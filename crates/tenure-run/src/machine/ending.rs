@@ -63,9 +63,9 @@ pub(crate) enum Cause {
     TimedOut,
     /// Not elected, and it is not known that somebody else leads.
     Unknown,
-    /// Somebody has done it before.
+    /// Somebody has done the work of the slot before.
     NothingToDo,
-    /// It was this instance's to do, in a tenure that it lost.
+    /// The slot was this instance's to do, in a tenure that it lost.
     SlotLost,
     /// Something later was done before.
     SlotPassed,

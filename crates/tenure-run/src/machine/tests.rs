@@ -156,7 +156,7 @@ fn a_signal_is_passed_on_and_its_answer_is_the_exit_code() {
     assert_eq!(story.then(Input::Released), [Effect::Exit(3)]);
 }
 
-/// It was said again when the command had ended, for the sake of what that left behind.
+/// Regression: the reason was said again after the command's end, for what that had left behind.
 #[test]
 fn why_it_stops_is_said_once_for_each_stop() {
     let mut story = Story::leading(rules());

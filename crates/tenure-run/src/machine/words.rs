@@ -74,11 +74,11 @@ pub(crate) enum Input {
     NoAnswer,
     /// Whether somebody else is known to lead.
     Rival(bool),
-    /// It leads, and there is nothing to do.
+    /// This process leads, and there is nothing to do.
     NothingToDo,
-    /// It leads, and what there is to do was lost together with an earlier tenure.
+    /// This process leads, and what there is to do was lost together with an earlier tenure.
     SlotLost,
-    /// It leads, and something later was done before.
+    /// This process leads, and something later was done before.
     SlotPassed,
     /// Somebody else leads, and nobody wants to wait.
     GiveUp,
@@ -94,7 +94,7 @@ pub(crate) enum Input {
     TreeEmpty,
     /// A signal came for the command.
     Signal(i32),
-    /// It came again: the user does not want to wait.
+    /// The signal came again: the user does not want to wait.
     Hurry(i32),
     /// The health check failed too often.
     CheckFailed,
@@ -144,8 +144,8 @@ pub(crate) enum Phase {
     Preparing,
     /// In the queue.
     Contending,
-    /// It leads, with too little left of the lease to begin: after a wait for a store that was
-    /// away, it is renewed only now.
+    /// This process leads, with too little left of the lease to begin: after a wait for a store
+    /// that was away, the lease is renewed only now.
     Renewing,
     /// The hook before the command runs.
     Promoting { until: Moment },

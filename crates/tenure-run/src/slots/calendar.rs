@@ -86,7 +86,7 @@ impl Zone {
         begun.map_or(at, |begun| wall(begun.as_microsecond()).min(at))
     }
 
-    /// The same, as much of it as this format says.
+    /// A moment as the clocks of this zone show it, as much of it as `format` says.
     pub(crate) fn write(&self, at: WallTime, format: &str) -> String {
         stamp(at).to_zoned(self.clocks.clone()).strftime(format).to_string()
     }

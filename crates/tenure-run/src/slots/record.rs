@@ -34,9 +34,9 @@ const LONGEST: usize = 200;
 pub(super) enum Fate {
     /// The version that has taken it does not say.
     Unknown,
-    /// It was begun, and its leader has not said how it ended.
+    /// The work was begun, and its leader has not said how it ended.
     Begun,
-    /// Its leader is gone, or its command has failed.
+    /// The leader that began the work is gone, or its command has failed.
     Undone,
     Done,
 }
@@ -51,7 +51,7 @@ pub(super) struct Record<'a> {
     pub(super) fate: Fate,
     /// Who took it; empty where nobody says.
     pub(super) by: &'a str,
-    /// It has no mark.
+    /// The text has no mark.
     pub(super) is_plain: bool,
 }
 
@@ -89,7 +89,7 @@ fn marked<'a>(text: &'a str, mark: &str) -> Option<(&'a str, &'a str, &'a str)> 
 /// What one tenure writes down, from what was recorded before.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Texts {
-    /// It begins with the work.
+    /// The tenure begins with the work.
     pub(super) begun: String,
     /// Nothing was started.
     pub(super) back: String,

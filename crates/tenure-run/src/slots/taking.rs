@@ -40,9 +40,9 @@ impl SlotHolder {
 pub(crate) enum SlotState {
     /// This leader's.
     Ours(OwnSlot),
-    /// It was done before.
+    /// The work was done before.
     Done(SlotHolder),
-    /// It was begun before, and is not done.
+    /// The work was begun before, and is not done.
     Undone(SlotHolder),
     /// Something later was done before.
     Passed(SlotHolder),
@@ -64,7 +64,7 @@ impl SlotState {
     }
 }
 
-/// Why it is not known whose the work is.
+/// Why nobody knows whose the work is.
 #[derive(Debug)]
 pub(crate) struct SlotError {
     pub(crate) why: String,

@@ -40,13 +40,13 @@ impl Store {
         answer
     }
 
-    /// And says what became of it.
+    /// The tenure that began last records what became of its work.
     fn says(&mut self, what: impl Fn(Texts) -> String) {
         let text = what(self.texts.take().unwrap());
         assert!(self.offer(&text), "{text:?} does not replace {:?}", self.text);
     }
 
-    /// Whether it was done now.
+    /// Whether the work was done now.
     fn runs(&mut self, work: &Work, now: &str) -> bool {
         let is_begun = matches!(self.begins(work, now), Answer::Take(_));
         if is_begun {
@@ -100,13 +100,13 @@ fn names_are_in_the_order_that_people_mean() {
     assert!(matches!(Store::default().named(&long), Answer::Take(texts) if texts.begun == long));
 }
 
-/// One of 500 was killed in the middle, and all others said that there was nothing to do.
+/// Regression: one of 500 was killed in the middle, and all others said there was nothing to do.
 #[test]
 fn only_what_has_ended_well_is_called_done() {
     let mut store = Store::default();
     for work in [named("2026"), named("2026-12"), period(DAY, &utc(), NOON)] {
         assert!(matches!(store.begins(&work, NOON), Answer::Take(_)), "{:?}", store.text);
-        // Its leader is gone, or it has failed.
+        // The leader that began the work is gone, or the work has failed.
         assert_eq!(store.begins(&work, NOON), Answer::Undone);
         store.says(|texts| texts.undone);
         assert_eq!(store.begins(&work, NOON), Answer::Undone);
@@ -174,12 +174,12 @@ fn hosts_in_two_time_zones_do_it_once() {
 #[test]
 fn what_a_version_without_time_zones_has_recorded_counts() {
     let berlin = berlin();
-    // It ran half an hour after midnight in Berlin: the day before in UTC.
+    // The old version ran half an hour after midnight in Berlin: the day before in UTC.
     let before = || Store { text: "2026-12-16T00:00:00.000Z".into(), ..Store::default() };
     assert!(!before().period(DAY, &berlin, "2026-12-16T23:30:05Z"), "in the same minute");
     assert!(!before().period(DAY, &berlin, "2026-12-16T12:00:00Z"));
     assert!(before().period(DAY, &berlin, "2026-12-17T23:30:00Z"));
-    // And for it, what this one records.
+    // And what this version records counts for the old one.
     let mut store = Store::default();
     assert!(store.period(DAY, &berlin, "2026-12-17T08:00:00Z"));
     assert!(!store.offer("2026-12-17T00:00:00.000Z"));
@@ -202,7 +202,7 @@ fn what_a_version_without_fates_has_recorded_is_done() {
     assert!(matches!(store.named("v1.11.0"), Answer::Take(_)));
     store.says(|texts| texts.undone);
     assert_eq!(store.named("v1.11.0"), Answer::Undone);
-    // It reads the name behind the mark, and keeps what stands before it.
+    // The old version reads the name behind the mark, and keeps what stands before it.
     let (front, rest) = store.text.split_once(" !").unwrap();
     assert_eq!(&rest[20..], ">v1.11.0");
     store.token += 1;
@@ -223,8 +223,8 @@ fn a_least_distance_is_counted_from_the_last_start() {
     assert!(runs("2026-12-18T00:00:00Z"));
 }
 
-/// When the job took longer than that, every host ran it, one after the other, for each time that cron had
-/// started it there.
+/// Regression: when the job took longer than the least distance, every host ran it, one after the
+/// other, for each time that cron had started it there.
 #[test]
 fn who_waited_for_a_long_run_does_not_repeat_it() {
     let mut store = Store::default();
@@ -234,7 +234,7 @@ fn who_waited_for_a_long_run_does_not_repeat_it() {
     let end = "2026-12-17T11:15:00Z";
     assert!(!runs("2026-12-17T10:00:00Z", end) && !runs("2026-12-17T10:30:00Z", end));
     assert!(runs("2026-12-17T11:00:00Z", end) && !runs("2026-12-17T11:00:01Z", end));
-    // It was elected in time, and needed a moment for that.
+    // The instance was elected in time, and needed a moment for that.
     assert!(runs("2026-12-17T12:14:59.900Z", "2026-12-17T12:15:00Z"));
 }
 
@@ -257,7 +257,7 @@ fn a_start_in_the_future_is_told_and_corrected_for_good() {
         assert!(!store.runs(&work(&day(17), false), &day(17)), "once");
         assert!(store.runs(&work(&day(18), false), &day(18)), "{}", store.text);
     }
-    // The same after a change from names to times, and back.
+    // A change from names to times, and back, is told and corrected likewise.
     let mut store = Store::default();
     assert!(store.runs(&named("v1.9.0"), NOON));
     assert_eq!(store.begins(&period(DAY, &utc(), NOON), NOON), Answer::Stuck);
@@ -299,7 +299,7 @@ fn a_leader_that_wakes_up_too_late_replaces_nothing() {
     let mut store = Store::default();
     assert!(store.period(DAY, &utc(), "2026-12-16T12:00:00Z"));
     let work = period(DAY, &utc(), "2026-12-17T12:00:09Z");
-    // It has read what is recorded, and sleeps.
+    // The late leader has read what is recorded, and sleeps.
     store.token += 1;
     let late =
         work.decide(store.recorded(), Token::new(store.token), at("2026-12-17T12:00:09Z"), "me");

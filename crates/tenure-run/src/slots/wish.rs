@@ -103,7 +103,7 @@ fn period(text: &str) -> Option<Duration> {
     args::duration(known.map_or(&length, |(_, length)| length)).ok()
 }
 
-/// Whether it says when or how often, and not what for.
+/// Whether the text says when or how often, and not what for.
 fn comes_again(text: &str) -> bool {
     let lower = text.to_ascii_lowercase();
     let first = lower.split_whitespace().next().unwrap_or_default();

@@ -1,5 +1,5 @@
-//! Those who kill the command when the supervisor cannot: its deadman thread, the kernel's timer,
-//! the front and the backstop. All of them learn here what to kill, and by when.
+//! The safeguards kill the command when the supervisor cannot: its deadman thread, the kernel's
+//! timer, the front and the backstop. All of them learn here what to kill, and by when.
 
 use std::{
     os::fd::{AsFd, OwnedFd},

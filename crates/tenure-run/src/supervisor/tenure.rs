@@ -9,16 +9,16 @@ use crate::{
     report::Event,
 };
 
-/// What hooks, the command and people are told of it.
+/// What hooks, the command and people are told of the tenure.
 pub(super) struct Tenure {
     id: CandidateId,
     /// With `--slots`, the one that was won.
     pub(super) election: ElectionName,
     /// From the grant until the release.
     pub(super) token: Option<Token>,
-    /// Why it was lost.
+    /// Why the tenure was lost.
     pub(super) loss: Option<&'static str>,
-    /// It has taken a slot, and not begun with its work.
+    /// The tenure has taken a slot, and not begun with its work.
     pub(super) is_idle: bool,
     /// How often the command was started again, as far as people know.
     restarts: u32,
@@ -39,14 +39,14 @@ impl Tenure {
         self.is_idle = has_slot;
     }
 
-    /// Ends it; says whether nothing was started in it. An instance that gives up waiting may have
-    /// been elected just now, and not know it yet.
+    /// Ends the tenure; says whether nothing was started in it. An instance that gives up waiting
+    /// may have been elected just now, and not know it yet.
     pub(super) fn end(&mut self) -> bool {
         let was_held = self.token.take().is_some();
         std::mem::take(&mut self.is_idle) || !was_held
     }
 
-    /// This one leads now, or nobody.
+    /// Notes who leads now, if anybody does.
     pub(super) fn see(&mut self, leader: Option<CandidateId>) {
         if leader != self.leader {
             self.previous = self.leader.take().or(self.previous.take());

@@ -55,7 +55,7 @@ fn what_is_alive_when_its_lease_has_run_out_is_an_alarm_at_once() {
     assert_eq!(story.then(Input::Tick), [Effect::Alarm]);
 }
 
-/// It ended, although it was to contend again after a loss.
+/// Regression: the instance ended, although it was to contend again after a loss.
 #[test]
 fn too_little_of_a_lease_to_start_in_is_a_loss() {
     let mut story = Story::leading(Rules { standby_after_loss: true, ..rules() });
@@ -88,7 +88,7 @@ fn a_lease_that_ends_unused_leaves_nothing_to_kill() {
     assert_eq!(Story::leading(rules).machine.armed(), Some(at(1990)));
 }
 
-/// The hook after the command was told to stop as if it were the command.
+/// Regression: the hook after the command was told to stop as if it were the command.
 #[test]
 fn a_request_to_end_leaves_the_last_hook_its_time() {
     let rules = Rules { demote: true, hook_timeout: ms(500), ..rules() };
@@ -102,7 +102,7 @@ fn a_request_to_end_leaves_the_last_hook_its_time() {
     assert_eq!(story.then(Input::Released), [Effect::Exit(3)]);
 }
 
-/// It ended with its place in the queue, and could be elected when it was gone.
+/// Regression: the instance kept its place in the queue, and could be elected when it was gone.
 #[test]
 fn whoever_is_asked_to_end_in_a_hand_over_leaves_the_queue() {
     let mut story = Story::leading(Rules { standby_after_loss: true, ..rules() });
@@ -123,7 +123,8 @@ fn a_hook_that_ends_when_it_is_too_late_starts_nothing() {
     assert_eq!(story.then(Input::Released), [Effect::Exit(LOST)]);
 }
 
-/// It ended with 0 although nothing had run: it had taken the slot itself, and lost that tenure.
+/// Regression: the instance ended with 0 although nothing had run: it had taken the slot itself,
+/// and lost that tenure.
 #[test]
 fn a_slot_that_was_lost_with_its_tenure_is_no_success() {
     for (lost_code, code) in [(None, LOST), (Some(7), 7)] {
