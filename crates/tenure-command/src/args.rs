@@ -39,7 +39,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     Duration::try_from(length).map_err(|_| format!("{text:?} is negative"))
 }
 
-/// The same, where a number without a unit counts seconds, as with `flock -w`.
+/// Like [`duration`], but a number without a unit counts seconds, as with `flock -w`.
 pub fn or_seconds(text: &str) -> Result<Duration, String> {
     let seconds = trimmed(text).parse::<f64>().ok();
     let seconds = seconds.and_then(|number| Duration::try_from_secs_f64(number).ok());

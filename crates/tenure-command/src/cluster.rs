@@ -63,13 +63,13 @@ impl Cluster {
 /// One node of a local cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalNode {
-    /// Its name.
+    /// The node's name.
     pub node: NodeName,
-    /// Its process, while it runs.
+    /// The node's process, while it runs.
     pub pid: Option<u32>,
-    /// Its address; kept over restarts.
+    /// The node's address; kept over restarts.
     pub addr: String,
-    /// Its unix socket, while it runs.
+    /// The node's unix socket, while it runs.
     pub socket: Option<String>,
 }
 

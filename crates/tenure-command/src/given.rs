@@ -51,7 +51,7 @@ fn cleaned<'a>(what: &str, text: &'a str) -> Result<&'a str, clap::Error> {
     Err(clap::Error::raw(ErrorKind::InvalidValue, text))
 }
 
-/// One that is no text is meant as it is, and so is one that is there under such a name.
+/// A path that is no text is meant as it is, and so is a shell's syntax in a path that exists.
 fn clean_path(what: &str, path: &Path) -> Result<PathBuf, clap::Error> {
     let Some(text) = path.to_str() else { return Ok(path.to_owned()) };
     match of_a_shell(text).filter(|_| !path.exists()) {

@@ -26,7 +26,7 @@ pub fn epilogue(examples: &[(&str, &str)], exits: &[(Exit, &str)]) -> String {
     epilogue_of(examples, &exits)
 }
 
-/// The same for a command with exit codes of its own.
+/// Like [`epilogue`], for a command with exit codes of its own.
 pub fn epilogue_of(examples: &[(&str, &str)], exits: &[(&str, &str)]) -> String {
     let lengths = examples.iter().map(|(line, _)| line.len());
     let width = lengths.filter(|length| *length <= LONG_EXAMPLE).max().unwrap_or(0);

@@ -63,7 +63,7 @@ struct Presence {
     files: Option<bool>,
     /// A local cluster runs, and whether it has the election, if it can tell.
     dev: Option<Option<bool>>,
-    /// It is the one that all nodes of the local cluster contend for.
+    /// The election is the one that all nodes of the local cluster contend for.
     is_of_dev: bool,
 }
 
@@ -74,7 +74,7 @@ enum LocalPlace {
     Dev,
 }
 
-/// Where it is, if it is anywhere. What is not known is not taken for "no".
+/// Where the election is, if it is anywhere. What is not known is not taken for "no".
 fn choose(known: Presence) -> Option<LocalPlace> {
     match known {
         Presence { files: Some(true), .. } => Some(LocalPlace::Files),
@@ -222,7 +222,7 @@ pub async fn present(election: &ElectionName, global: &Global) -> Outcome<Option
     match choose(known) {
         Some(LocalPlace::Files) => Ok(url.map(Place::Store)),
         Some(LocalPlace::Dev) => Ok(cluster.map(Place::Cluster)),
-        // That the files cannot be read may be why.
+        // Files that cannot be read may be why the election was not found.
         None => standing.map(|_| None),
     }
 }
@@ -240,7 +240,7 @@ pub fn all(global: &Global) -> Outcome<Vec<Place>> {
     }
 }
 
-/// The same, with the directory for files made: somebody may be elected there soon.
+/// Like [`all`], but makes the directory for files: somebody may be elected there soon.
 pub fn all_to_come(global: &Global) -> Outcome<Vec<Place>> {
     if let Some(place) = named(global)? {
         return Ok(vec![place]);

@@ -19,7 +19,7 @@ pub struct ServiceArgs {
 }
 
 impl ServiceArgs {
-    /// The same options, with the service as a setting of their URL.
+    /// The options of `global`, with the service as a setting of their URL.
     pub fn within(&self, global: &Global) -> Outcome<Global> {
         let Some(service) = &self.service else { return Ok(global.clone()) };
         let url = global.url.as_ref().filter(|url| store::is_kubernetes(url)).ok_or_else(|| {

@@ -13,14 +13,14 @@ pub struct Timing {
     pub heartbeat: Duration,
     /// Silence after which votes are asked for.
     pub election_timeout: Duration,
-    /// Down to this it follows what is measured, and the heartbeat with it.
+    /// Down to this the election timeout follows what is measured, and the heartbeat with it.
     pub election_timeout_least: Option<Duration>,
 }
 
 impl Timing {
     /// Silence after which votes are asked for when nobody chooses and leases are long.
     const USUAL: Duration = Duration::from_millis(500);
-    /// The same when leases are short: with less, a busy machine would never be calm.
+    /// The election timeout when leases are short: with less, a busy machine would never be calm.
     const SHORTEST: Duration = Duration::from_millis(20);
     /// Heartbeats that fit into one election timeout when nobody chooses.
     const HEARTBEATS: u32 = 4;

@@ -53,7 +53,7 @@ pub fn name(leader: &Leader) -> String {
     named(leader, usize::MAX)
 }
 
-/// The same for a table, where one long value would widen every row.
+/// Like [`name`], but cut short for a table, where one long value would widen every row.
 #[must_use]
 pub fn name_in_row(leader: &Leader) -> String {
     named(leader, 60)

@@ -1,6 +1,7 @@
 //! Other people's text stays text: it neither steers a terminal nor turns a line round.
 
-/// Whether nobody sees it: a control character, or a mark without width, such as those for right-to-left.
+/// Whether a character is unseen: a control character, or a mark without width, such as those for
+/// right-to-left.
 #[must_use]
 pub fn is_hidden(it: char) -> bool {
     it.is_control()
@@ -21,7 +22,7 @@ pub fn visible(text: &str) -> String {
     shown
 }
 
-/// The same JSON, with escapes also for what the standard does not ask to be escaped.
+/// This JSON text with escapes also for hidden characters that the standard leaves unescaped.
 #[must_use]
 pub fn json(text: String) -> String {
     if !text.contains(is_hidden) {

@@ -46,7 +46,7 @@ pub fn span(length: Duration) -> String {
     Span(length).to_string()
 }
 
-/// The same of measured milliseconds, as JSON has them.
+/// Like [`span`], for measured milliseconds, as JSON has them.
 pub fn span_of_millis(millis: f64) -> String {
     span(Duration::try_from_secs_f64(millis / 1e3).unwrap_or_default())
 }

@@ -23,7 +23,7 @@ pub(crate) const CLUSTER_FILE: &str = "cluster.json";
 pub struct Founder {
     /// The node.
     pub node: NodeName,
-    /// Its address.
+    /// The node's address.
     pub addr: String,
 }
 
@@ -134,7 +134,7 @@ pub fn in_dir(advice: &str, hint: &str) -> String {
     let mut pieces = advice.split("tenure dev ");
     let mut text = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
-        // It may also be the name of the program, or say a directory itself.
+        // "tenure dev" may also be the name of the program, or name a directory itself.
         let hint = if OF_DEV.iter().any(|word| piece.starts_with(word)) { hint } else { "" };
         text.push_str(&format!("tenure dev{hint} {piece}"));
     }

@@ -65,7 +65,7 @@ pub(super) fn elections() -> Outcome<Elections> {
     Ok(found)
 }
 
-/// The same, with the directory itself: somebody may be elected there soon, and is awaited.
+/// Like `elections`, but makes the directory too: a leader may come there soon, and is awaited.
 pub fn made() -> Outcome<StoreUrl> {
     let found = elections()?;
     fs::create_dir_all(&found.dir).map_err(|error| {
@@ -75,7 +75,7 @@ pub fn made() -> Outcome<StoreUrl> {
     Ok(found.url())
 }
 
-/// The same for commands that only look; none when this user never had any.
+/// The place for commands that only look; none when this user never had any elections.
 pub(super) fn known() -> Option<StoreUrl> {
     let found = find().ok()?;
     let about = fs::metadata(&found.dir).ok()?;
