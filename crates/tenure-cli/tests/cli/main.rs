@@ -105,7 +105,7 @@ fn the_doctor_looks_at_the_machine_and_at_a_store() {
     }
     assert_eq!(sheet["store"]["store"], "file");
     assert!(sheet["store"]["worst_failover_ms"].as_u64() >= sheet["store"]["ttl_ms"].as_u64());
-    // Its promise depends on where the directory lies, and that is looked at.
+    // The store's promise depends on where the directory lies, and that is looked at.
     assert_eq!(sheet["store"]["guarantees"]["one-holder"]["holds"], "if");
     // A machine that is busy now has stalls, which are not good.
     let good = sheet["good"].as_bool().expect("a verdict");
@@ -155,7 +155,7 @@ fn every_usage_error_is_json_when_asked_for() {
     }
 }
 
-/// It was taken for a crash.
+/// Regression: the end of `tenure check` was taken for a crash when nobody read its output.
 #[test]
 fn monitoring_that_does_not_read_has_the_code() {
     let (reader, writer) = std::io::pipe().expect("a pipe");

@@ -27,7 +27,7 @@ fn a_lease_is_shorter_in_calm_and_longer_after_a_stall() {
     }
     assert_eq!(lease()["token"], token, "it was held all the time");
 
-    // It sleeps for longer than its lease.
+    // The leader sleeps for longer than its lease.
     first.process.signal(Signal::STOP);
     let patience = Instant::now() + PATIENCE;
     while cluster.tenure(&format!("leader {DEMO}")).run().code == Some(0) {

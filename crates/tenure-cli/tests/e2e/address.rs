@@ -177,7 +177,7 @@ fn no_two_hosts_ever_have_the_address_whatever_becomes_of_the_leader() {
     }
     let mut a = leader;
 
-    // They are all stopped, and go on when another one leads.
+    // The leader's processes are all stopped, and go on when another candidate leads.
     let b = candidate(&hosts, &journal, "b");
     nowhere();
     let from = journal.mark();
@@ -185,11 +185,11 @@ fn no_two_hosts_ever_have_the_address_whatever_becomes_of_the_leader() {
     all.iter().for_each(|process| process.signal(Signal::STOP));
     moves_to(from, "b");
     all.iter().filter(|process| process.runs()).for_each(|process| process.signal(Signal::CONT));
-    // It was started again by its front, and waits.
+    // The front of `a` has started another supervisor, which waits.
     let run = a.pid();
     journal.wait(from, "a again", |line| line.run == run && line.event == "standby");
 
-    // Its host is cut off.
+    // The leader's host is cut off.
     nowhere();
     let from = journal.mark();
     hosts.ip(SWITCH, "link set to-b down");
@@ -239,7 +239,8 @@ fn a_host_without_a_link_gives_the_address_away_and_waits_for_its_cable() {
     says(&a, from, "standby");
 }
 
-/// It was looked for by the name of its device, and stayed for seconds beside the next host's.
+/// Regression: the address was looked for by the name of its device, and stayed for seconds beside
+/// the next host's.
 #[test]
 fn an_address_goes_also_when_its_device_has_another_name_by_now() {
     let dir = tempfile::tempdir().unwrap();
@@ -298,7 +299,7 @@ fn no_stranger_dies_for_the_number_of_a_command_that_has_ended() {
         String::from_utf8_lossy(&words).contains("__guard")
     };
     let backstop = Other::new(descendants(run).into_iter().find(is_backstop).unwrap());
-    // It would end the backstop before that has acted.
+    // The front would end the backstop before that has acted.
     front.signal(Signal::STOP);
     Other::new(supervisor).signal(Signal::KILL);
     backstop.ends();
@@ -368,7 +369,7 @@ fn what_cannot_work_is_said_before_anybody_contends() {
     };
     let missing = said("10.77.0.9/24@eth9");
     assert!(missing.contains("no network device eth9"), "{missing}");
-    // Its own, which it always has: as one that keepalived or a configuration left there.
+    // The host's own, permanent address: like one that keepalived or a configuration left there.
     let fixed = said("10.77.0.11/24@eth0");
     assert!(fixed.contains("has 10.77.0.11 already"), "{fixed}");
 }

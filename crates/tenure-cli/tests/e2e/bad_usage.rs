@@ -189,7 +189,7 @@ fn what_a_member_needs_is_refused_where_there_is_no_member() {
     assert_eq!(run("--node-id a").ok().out, "ran\n");
 }
 
-/// It names the candidate, and no node of this machine.
+/// Inside a `tenure run`, `TENURE_ID` names the candidate, and no node of this machine.
 #[test]
 fn the_name_of_the_tenure_run_around_is_nobody_elses() {
     for (words, needed) in [
@@ -235,7 +235,7 @@ fn a_taken_port_is_named() {
     let words = format!("node --id n1 --data-dir {}/n1 --listen {address}", dir.path().display());
     tenure(&words).run().expect(4).explains(&[&address, "in use", "--listen"]);
     drop(taken);
-    // The same command works once the port is free.
+    // The command that failed works once the port is free.
     let mut command = crate::support::process::program();
     command.args(words.split_whitespace()).arg("--json");
     let journal = std::sync::Arc::default();
@@ -264,7 +264,7 @@ fn a_node_of_another_cluster_is_kept_out() {
     let mut cluster = Plan::new(3).start();
     let leader = cluster.leader();
     let mark = cluster.journal.mark();
-    // It thinks that it belongs here: the same names and addresses, but founded under a name.
+    // The stranger thinks that it belongs here: same names and addresses, but founded under a name.
     let stranger = cluster.another(&[&leader.id]);
     cluster.kill(&stranger);
     let mut words = cluster.arguments(&stranger);

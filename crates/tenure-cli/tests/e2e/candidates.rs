@@ -153,7 +153,7 @@ fn an_evicted_client_ends_when_it_is_told_to() {
     assert_eq!(first.process.exit_code(), 1);
 }
 
-/// It waited for a second before it asked another node, however short its lease was.
+/// Regression: a holder waited a second before it asked another node, however short its lease was.
 #[test]
 fn a_lease_outlives_the_stop_of_the_node_that_its_holder_asks() {
     let mut cluster = Plan::new(3).without_candidates().start();

@@ -115,7 +115,7 @@ fn a_node_joins_with_a_certificate_of_its_own_and_serves_without_a_vote() {
     cluster.becomes("n4", "member");
     let leader = cluster.leader();
     cluster.everybody_says(&leader);
-    // It asks another voter, encrypted as before, when its own one dies.
+    // The relay asks another voter, encrypted as before, when its own one dies.
     cluster.kill(&leader.id);
     cluster.leader_after(leader.token);
 }
@@ -179,7 +179,7 @@ fn certificates_are_made_shown_and_never_replaced_by_mistake() {
     certs("issue --client short --valid 1s").ok();
     let own = place.join("short/tls.crt");
     let looked = |code| tenure(&format!("certs show {}", own.display())).run().code == Some(code);
-    // It ends soon, and has ended then.
+    // The client's certificate ends soon, and then has ended.
     while !looked(1) {}
     let doctor = tenure("doctor --json --certs").arg(place.join("n1")).run().json();
     let certificate =

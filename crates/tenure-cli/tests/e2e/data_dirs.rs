@@ -43,7 +43,7 @@ fn refused(cluster: &Cluster, name: &str, change: impl FnOnce(&mut Vec<String>))
     words.iter().fold(tenure(""), |call, word| call.arg(word)).run()
 }
 
-/// The same words with another value for one flag.
+/// Gives one flag of a command line another value.
 fn set<'a>(flag: &'a str, value: &'a str) -> impl FnOnce(&mut Vec<String>) + 'a {
     move |words| {
         words.retain(|word| !word.starts_with(&format!("{flag}=")));

@@ -20,8 +20,8 @@ fn database() -> (Postgres, String) {
     (server, url)
 }
 
-/// It said that the slot may be recorded all the same; and later that it is not, when the instance had
-/// recorded it itself, in a tenure before.
+/// Regression: `tenure run` said that the slot may be recorded all the same; and later that it is
+/// not, when the instance had recorded it itself, in a tenure before.
 #[test]
 fn a_slot_that_could_not_be_recorded_is_free_unless_it_was_before() {
     let (server, url) = database();

@@ -140,7 +140,7 @@ fn no_node_survives_the_death_of_its_supervisor() {
     let mut dev = Dev::start("--nodes 3 --ttl 1s");
     let before = dev.leader();
     let nodes = dev.about_to_end();
-    // One that is stopped cannot end by its own doing.
+    // A node that is stopped cannot end by its own doing.
     let (paused, _) = dev.pids().into_iter().find(|(name, _)| *name != before.0).unwrap();
     dev.tenure(&format!("dev pause {paused}")).ok();
     dev.process.kill();
@@ -149,7 +149,7 @@ fn no_node_survives_the_death_of_its_supervisor() {
     assert!(dev.leader().1 > before.1);
 }
 
-/// The next start founded another cluster on what the first nodes of this one had written.
+/// Regression: the next start founded another cluster on what the first nodes had written.
 #[test]
 fn a_start_that_ends_half_way_is_remembered() {
     let dir = tempfile::Builder::new().prefix("tnr").tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! The same requests to our port and to a real etcd: the answers are the same but for ids and
+//! Our port and a real etcd get the same requests: the answers are the same but for ids and
 //! numbers.
 
 use serde_json::{Value, json};

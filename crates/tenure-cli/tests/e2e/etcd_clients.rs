@@ -98,7 +98,7 @@ fn clients_in_five_languages_see_no_difference() {
         let [python, node, go] = &programs;
         [&etcdctl(address, &script), python, node, go].map(|output| said(output, address))
     };
-    // They mostly wait.
+    // The clients mostly wait, so the three runs go side by side.
     let [ours, first, later] = thread::scope(|scope| {
         let run = &run;
         [(&ours, "ours"), (&etcds[0].address, "3.4"), (&etcds[1].address, "3.7")]

@@ -99,7 +99,7 @@ fn whoever_contends_by_a_key_is_seen_and_leads_alone() {
     let next = cluster.candidate("next", &nodes, "--ttl 1s");
     next.says("waiting");
     let pid = rustix::process::Pid::from_child(&elect);
-    // It syncs, locks, gives calls up and counts in transactions, and leads all the time.
+    // Go's client syncs, locks, gives calls up and counts in transactions, and leads all the time.
     rustix::process::kill_process(pid, Signal::INT).unwrap();
     assert_eq!(said.next().unwrap().unwrap(), "counted 200");
     assert_eq!(status()["leader"]["token"], second);
@@ -144,7 +144,8 @@ fn a_call_that_breaks_off_takes_nothing_from_the_next_one() {
     }
 }
 
-/// Regression: it was given the lock when its turn came, and the next one waited until its lease had run out.
+/// Regression: a caller that had given up was given the lock when its turn came, and the next one
+/// waited until its lease had run out.
 #[test]
 fn a_caller_that_says_how_long_it_waits_is_not_waited_for() {
     let cluster = Plan::new(1).without_candidates().with("--etcd=127.0.0.1:0").start();
@@ -154,7 +155,7 @@ fn a_caller_that_says_how_long_it_waits_is_not_waited_for() {
     }
     let lock = |lease| json!({ "name": base64("backup"), "lease": lease });
     let first = ask(&port, "lock/lock", &lock(1));
-    // Its connection stays open, as that of a machine that hangs.
+    // The caller's connection stays open, as that of a machine that hangs.
     let mut stream = TcpStream::connect(&port).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     let request =
@@ -165,7 +166,7 @@ fn a_caller_that_says_how_long_it_waits_is_not_waited_for() {
     ask(&port, "lock/lock", &lock(3));
 }
 
-/// It was told that it leads, and nothing else ends that than its own word or its lease.
+/// The client was told that it leads, and nothing but its own word or its lease ends that.
 #[test]
 fn a_leader_whose_next_campaign_fails_leads_on() {
     let cluster = Plan::new(1).without_candidates().with("--etcd=127.0.0.1:0").start();
@@ -179,7 +180,7 @@ fn a_leader_whose_next_campaign_fails_leads_on() {
     let (_, elected) = campaign("here");
     let (status, refused) = campaign(&"x".repeat(70_000));
     assert!(status != 200, "{refused}");
-    // What that left behind came before this.
+    // Whatever the failed campaign left behind came before this write.
     post(&port, "kv/put", &json!({ "key": base64("a") }));
     let (_, leads) = post(&port, "election/leader", &json!({ "name": name }));
     assert!(leads["kv"]["create_revision"].is_string(), "{leads}");
@@ -196,7 +197,7 @@ fn strangers_on_that_port_cost_the_quorum_nothing() {
     let connect = || TcpStream::connect(&port).unwrap();
     let say = |bytes: &[u8]| {
         let mut stream = connect();
-        // It may hang up before it has read everything.
+        // The node may hang up before it has read everything.
         let _ = stream.write_all(bytes);
         stream
     };

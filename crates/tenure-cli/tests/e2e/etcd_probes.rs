@@ -57,7 +57,7 @@ fn without_a_quorum_nodes_live_and_say_in_time_that_they_are_not_ready() {
     for port in &ports {
         assert_eq!(look(port, "GET /readyz"), (200, String::from("ok\n")));
     }
-    // It has no log, and does not pass on how long a voter waits for its disk.
+    // The relay has no log, and does not pass on how long a voter waits for its disk.
     for name in ["etcd_server_is_leader", "etcd_disk_wal_fsync_duration_seconds_count"] {
         assert_eq!(number(&Web::at(&ports[1]), name), Some(0.0), "{name}");
     }

@@ -86,7 +86,7 @@ fn whoever_has_logged_in_at_one_node_is_known_at_all() {
     }
 }
 
-/// They name no key, but tell how busy the cluster is. A kubelet has no password to show.
+/// Metrics name no key, but tell how busy the cluster is. A kubelet has no password to show.
 #[test]
 fn numbers_take_a_password_and_probes_take_none() {
     let dir = tempfile::tempdir().unwrap();

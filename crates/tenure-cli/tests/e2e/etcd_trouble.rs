@@ -157,7 +157,7 @@ fn a_renewal_says_nothing_that_is_not_known() {
     let mut cluster = Plan::new(3).without_candidates().with("--etcd=127.0.0.1:0").start();
     let names = cluster.names();
     let [one, other, _] = [0, 1, 2].map(|at| port_of(&cluster, &names[at]));
-    // It runs out, and is granted anew by another node, for longer.
+    // The lease runs out, and is granted anew by another node, for longer.
     let begun = Instant::now();
     ask(&one, "lease/grant", &json!({ "TTL": 2, "ID": LEASE }));
     while ask(&other, "lease/timetolive", &json!({ "ID": LEASE }))["TTL"] != "-1" {

@@ -29,13 +29,13 @@ fn patroni_works_without_etcd() {
     patroni(&[("PORT", "19300")]);
 }
 
-/// The same story, so that it is known to be etcd's.
+/// Patroni's story with a real etcd, so that the story is known to be etcd's.
 #[test]
 fn patroni_works_the_same_with_etcd() {
     patroni(&[("PORT", "19400"), ("ETCD", "etcd")]);
 }
 
-/// And with 3.7, which `cargo xtask test` fetches.
+/// Patroni's story with etcd 3.7, which `cargo xtask test` fetches.
 #[test]
 fn patroni_works_the_same_with_a_later_etcd() {
     let etcd = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/servers/etcd-3.7.2");

@@ -222,7 +222,7 @@ fn a_request_that_has_not_arrived_in_full_is_cut_when_a_newer_leader_comes() {
     assert_eq!(resource.bodies("/old"), Vec::<String>::new());
 }
 
-/// It went on beside the newer leader's, and what still came of it was carried out.
+/// Regression: the request went on beside the newer leader's, and the rest of it was carried out.
 #[test]
 fn a_request_that_is_answered_before_it_has_arrived_in_full_is_cut_all_the_same() {
     let (resource, _dir, proxy) = guarded("--drain 1m");
@@ -234,7 +234,8 @@ fn a_request_that_is_answered_before_it_has_arrived_in_full_is_cut_all_the_same(
     assert_eq!(resource.bodies("/early"), Vec::<String>::new());
 }
 
-/// It was cut as if it had not arrived in full, and its sender told that nothing was done.
+/// Regression: the request was cut as if it had not arrived in full, and its sender was told that
+/// nothing was done.
 #[test]
 fn a_request_that_ends_with_trailers_has_arrived_in_full() {
     let (resource, _dir, proxy) = guarded("--drain 1ms");

@@ -60,19 +60,19 @@ fn the_first_one_says_whom_it_waits_for_and_when_they_are_there() {
     let first = founders.start("a", peers);
     assert_eq!(founders.awaited(0), json!(["b", "c"]));
     let _others = [founders.start("b", peers), founders.start("c", peers)];
-    // Those that it hears at this moment, which on a busy machine may be one.
+    // The event names the nodes that are heard at this moment, which on a busy machine may be one.
     journal.wait(0, "the others", |line| line.node == "a" && line.event == "nodes_heard");
     let of_a = |event: &str| {
         let lines = journal.lines();
         lines.iter().filter(|line| line.node == "a" && line.event == event).count()
     };
     assert_eq!(of_a("nodes_awaited"), 1, "{}", journal.tail(60));
-    // Its part is said in an event, and not in a line of the log as well.
+    // The node's role is said in an event, and not in a line of the log as well.
     journal.wait(0, "a role", |line| line.node == "a" && line.event == "role");
     assert!(!first.stderr().contains("role="), "{}", first.stderr());
 }
 
-/// Its log is empty until the cluster is founded. So it knew nobody, and ended.
+/// Regression: a founder's log is empty until the cluster is founded, so it knew nobody, and ended.
 #[test]
 fn one_that_waits_is_started_again_without_the_list() {
     let founders = Founders::new(["a", "b"]);
@@ -128,7 +128,7 @@ fn a_node_that_lost_its_disk_leads_nothing_beside_its_cluster() {
     ended.explains(&["tenure node --id n3 --listen", "--join", "systemctl disable"]);
 }
 
-/// The flag counted in new directories only, so whoever had waited went on waiting.
+/// Regression: the flag counted in new directories only, so whoever had waited went on waiting.
 #[test]
 fn one_that_has_waited_begins_without_those_that_never_come() {
     let founders = Founders::new(["a", "b", "c"]);
@@ -139,7 +139,7 @@ fn one_that_has_waited_begins_without_those_that_never_come() {
     first.kill();
     let _again = founders.start("a", &format!("{} --founders-missing", founders.peers));
     founders.journal.wait(0, "a cluster of one", |line| line.event == "quorum_leader");
-    // It waits as well, and would wait for ever.
+    // The second founder waits as well, and would wait for ever.
     assert_ne!(second.exit_code(), 0);
     assert!(second.stderr().contains("goes on as cluster"), "{}", second.stderr());
 }

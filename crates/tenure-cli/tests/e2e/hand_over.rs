@@ -133,7 +133,7 @@ fn an_evicted_leader_is_banned_for_a_while() {
     let banned = cluster.tenure(&format!("transfer {DEMO} --to {}", before.id)).run();
     banned.expect(6).explains(&[&before.id]);
     assert_eq!(cluster.history().pop().unwrap()["reason"], "evicted");
-    // It contends again by itself when the ban is over.
+    // The evicted candidate contends again by itself when the ban is over.
     cluster.contends(&before.id);
     let status = cluster.tenure(&format!("status {DEMO} --json")).ok().json();
     assert_eq!(status["banned"], serde_json::json!([]));
@@ -169,8 +169,8 @@ fn a_paused_election_keeps_its_leader_and_gets_no_other() {
     assert!(resume().contains("was not paused: nothing to do"));
 }
 
-/// It said that it waits, number 1 in the queue, and nothing more for as long as nobody remembered the
-/// pause.
+/// Regression: a wrapper said that it waits, number 1 in the queue, and nothing more for as long as
+/// nobody remembered the pause.
 #[test]
 fn who_waits_for_a_paused_election_is_told() {
     let cluster = Plan::new(1).without_candidates().start();
@@ -201,7 +201,7 @@ fn what_nobody_needs_any_more_is_named_apart_and_can_be_forgotten() {
     assert!(cluster.tenure("ls --all").ok().out.contains("jobs/1"));
     let refused = cluster.tenure(&format!("forget {DEMO}")).run().expect(4);
     refused.explains(&["is in use", "tenure status"]);
-    // It was said that nothing was changed.
+    // Regression: `tenure forget` said that nothing was changed.
     let some = cluster.tenure("forget old none other").run().expect(6);
     assert!(some.err.starts_with("old is forgotten\n"), "{some:?}");
     some.explains(&["there is no election none"]);

@@ -37,7 +37,7 @@ fn a_command_ends_at_once_although_its_store_says_nothing() {
         }
         let journal = Arc::<Journal>::default();
         let mut process = Process::start(words, command, &dir.path().join("log"), &journal);
-        // It is at it.
+        // Once the program connects, it is at work.
         let connection = silent.accept().unwrap();
         process.signal(Signal::INT);
         assert_eq!(process.exit_code(), 130, "{words}: {}", process.stderr());
@@ -45,7 +45,7 @@ fn a_command_ends_at_once_although_its_store_says_nothing() {
     }
 }
 
-/// The leader handed over minutes later, and nobody knew why.
+/// Regression: the leader handed over minutes later, and nobody knew why.
 #[test]
 fn a_request_that_stays_in_force_is_said_to() {
     let cluster = Plan::new(1).without_candidates().start();

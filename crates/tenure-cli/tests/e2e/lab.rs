@@ -99,7 +99,7 @@ fn learn(browser: &mut Browser, lesson: &str) {
 #[test]
 fn ctrl_c_ends_the_page_with_the_documented_code() {
     let mut lab = Lab::start();
-    // It serves, so it listens for signals.
+    // Once the lab serves, it listens for signals.
     lab.web.get("/about").ok();
     lab.process.signal(Signal::INT);
     assert_eq!(lab.process.exit_code(), 130);

@@ -27,7 +27,7 @@ fn a_minority_knows_that_it_does_not_know() {
     // Another node may have joined that these two have not heard of.
     let gone = cluster.tenure("cluster remove n9 --yes --timeout 500ms").run().expect(3);
     gone.explains(&["no quorum"]);
-    // Its outcome is unknown: it is carried out later if a quorum comes back soon enough.
+    // The outcome of a change is unknown: it is carried out if a quorum comes back soon enough.
     let change = cluster.tenure(&format!("forget {DEMO} --timeout 500ms")).run().expect(3);
     change.explains(&["no quorum: 2 of 5", "may have happened"]);
 

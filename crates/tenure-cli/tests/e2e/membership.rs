@@ -91,7 +91,7 @@ fn the_leaders_node_may_be_removed() {
     let lost = cluster.journal.wait(0, "word of the removed leader", |line| {
         line.is("lost", DEMO) && line.number("token") == leader.token
     });
-    // It cannot resign any more, but its process ends, and that is proof.
+    // The removed leader cannot resign any more, but its process ends, and that is proof.
     Pace::of(cluster.ttl()).add(lost.mono_ns, cluster.elected(next.token).mono_ns);
     cluster.everybody_says(&next);
     assert_eq!(cluster.members().len(), 4);
@@ -174,7 +174,7 @@ fn a_node_comes_back_where_the_others_look_for_it() {
         let at = cluster.address(name).to_owned();
         let dir = cluster.data_dir(name).display().to_string();
         let words = format!("node --id {name} --data-dir {dir}");
-        // It listens on all addresses, elsewhere than before: none of them is told to the others.
+        // The node listens on all addresses, elsewhere than before: none is told to the others.
         let port = crate::support::ports::free_address().replace("127.0.0.1", "0.0.0.0");
         let moved = format!("{words} --insecure-listen --listen {port}");
         crate::support::tenure(&moved).run().expect(4).explains(&[&at, &port, "--advertise"]);
@@ -303,7 +303,7 @@ fn a_voter_that_comes_back_under_another_address_votes_there() {
     cluster.everybody_says(&next);
 }
 
-/// It was asked too early, and said that there was a quorum while a node was missing.
+/// Regression: `cluster status`, asked too early, said there was a quorum while a node was missing.
 #[test]
 fn a_script_waits_until_all_voters_are_heard() {
     let mut cluster = Plan::new(3).without_candidates().start();

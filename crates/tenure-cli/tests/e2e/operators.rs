@@ -32,7 +32,7 @@ fn an_election_is_found_where_it_is_also_beside_tenure_dev() {
     let said = here(&format!("leader {DEMO}")).ok().err;
     assert!(said.contains("local cluster of tenure dev"), "{said}");
 
-    // That nobody leads it in files is no word about the cluster, which is silent.
+    // A vacancy in the files says nothing about the cluster, which is silent.
     dev.about_to_strike("n1");
     here("dev pause n1").ok();
     here(&format!("leader {DEMO} --wait 300ms --timeout 500ms")).run().expect(3);
@@ -47,7 +47,7 @@ fn an_election_is_found_where_it_is_also_beside_tenure_dev() {
     assert!(found["place"].as_str().unwrap().starts_with("file://"), "{found}");
     assert!(here("status nightly").ok().out.contains("led by w1"));
     here("history nightly").run().expect(2).explains(&["keeps no past tenures", "led by w1"]);
-    // It was said that nobody ever contended for it.
+    // Regression: these commands said that nobody ever contended for the election.
     for words in
         ["resign nightly", "transfer nightly --to w2", "evict nightly --yes", "pause nightly"]
     {
@@ -58,7 +58,7 @@ fn an_election_is_found_where_it_is_also_beside_tenure_dev() {
     let names: Vec<_> = all.as_array().unwrap().iter().map(|it| it["election"].as_str()).collect();
     assert_eq!(names, [Some("nightly"), Some(DEMO)], "{all}");
 
-    // The same name at both places: the one that works counts, and the other one is mentioned.
+    // One name at both places: the election that works counts, and the other one is mentioned.
     let second = Wrapper::spawn(home.path(), &journal, "w2", DEMO, FAST, MEEK);
     second.command_says("runs");
     let both = here(&format!("leader {DEMO}")).ok();
@@ -88,7 +88,7 @@ fn monitoring_and_people_are_told_how_it_stands() {
     assert!(check(&format!("{DEMO} nobody")).expect(2).out.starts_with("CRITICAL: nobody: "));
     assert!(check("").expect(0).out.contains("3 of 3 voters are heard, 1 more may fail"));
     assert!(check("--no-such-flag").expect(3).out.starts_with("UNKNOWN: "));
-    // It could never warn.
+    // A check for so many changes could never warn.
     assert!(check(&format!("{DEMO} --changes 32")).expect(3).out.starts_with("UNKNOWN: "));
     let silent = tenure("check demo --timeout 300ms").url("tenure://127.0.0.1:1").run().expect(3);
     assert!(silent.out.starts_with("UNKNOWN: demo: no node"), "{silent:?}");

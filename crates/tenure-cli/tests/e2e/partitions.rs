@@ -13,7 +13,7 @@ const LEASES: u32 = 3;
 /// Election timeouts without an answer that are allowed where nobody has to be replaced. The
 /// rest above the measured one is for a busy machine.
 const DETOUR: u32 = 3;
-/// The same where the quorum leader has to be replaced.
+/// Election timeouts without an answer that are allowed where the quorum leader is replaced.
 const REPLACED: u32 = 10;
 
 struct World {
@@ -177,7 +177,7 @@ fn a_voter_that_hears_nobody_disturbs_nobody() {
     let rest: Vec<_> = world.cluster.names().into_iter().filter(|name| name != "n5").collect();
     let longest = world.asks_all(&rest);
     world.within(longest, DETOUR, "the longest wait for an answer");
-    // It says itself that it does not know.
+    // The deaf voter says itself that it does not know.
     let view = world.cluster.tenure_at("n5", &format!("leader {DEMO} --timeout 1s"));
     view.run().expect(3).explains(&["no quorum: 1 of 5"]);
     world.links().mend();

@@ -33,7 +33,7 @@ fn a_member_leads_and_its_death_is_proved_at_once() {
     let next = cluster.leader_after(token);
     Pace::of(cluster.ttl()).add(killed, cluster.elected(next.token).mono_ns);
     cluster.everybody_says(&next);
-    // It comes back as what it was, and leads again.
+    // The node comes back as the relay that it was, and leads again.
     cluster.start_node("n4");
     assert!(cluster.move_leader("n4") > next.token);
     assert_eq!(cluster.members()["n4"], "member");
@@ -95,7 +95,7 @@ fn without_a_quorum_a_member_says_that_it_does_not_know() {
 #[test]
 fn a_voter_that_was_away_does_not_take_the_quorum_of_its_successors_for_lost() {
     let mut cluster = three_and_two("--replace-after=1s");
-    // It has the whole log, and so knows both members.
+    // The quorum leader has the whole log, and so knows both members.
     let away = cluster.raft_leader();
     cluster.kill(&away);
     cluster.raft_leader();

@@ -11,7 +11,7 @@ use crate::support::{
     process::{Process, program},
 };
 
-/// Its command lines, without comments.
+/// The command lines of the first screen, without comments.
 fn lines() -> Vec<String> {
     let readme = include_str!("../../../../README.md");
     let first = readme.split("\n## ").next().unwrap();

@@ -109,7 +109,7 @@ fn a_cluster_that_lives_is_not_taken_for_a_lost_one() {
     cluster.kill("n3");
     let dir = cluster.data_dir("n3");
     let recover = format!("cluster recover {} --longest-lease 1s --yes", at(&dir));
-    // They answer nobody who has no certificate.
+    // The other nodes answer nobody who has no certificate.
     tenure(&recover).run().expect(4).explains(&["n1 lives", "--certs"]);
     let certificates = cluster.certificates("n3");
     let certified = || tenure(&recover).arg("--certs").arg(&certificates);
@@ -127,7 +127,7 @@ fn a_cluster_that_lives_is_not_taken_for_a_lost_one() {
     }
     cluster.raft_leader();
     certified().run().expect(4).explains(&["n1 is there, in cluster", "--join"]);
-    // It would tell the others that their cluster was replaced.
+    // If n3 ran now, it would tell the others that their cluster was replaced.
     cluster.spawn("n3");
     let (code, said) = cluster.ended("n3");
     assert!(code != 0 && said.contains("tenure cluster recover"), "{said}");
@@ -255,7 +255,7 @@ fn what_is_restored_beside_a_living_cluster_does_not_take_its_place() {
     cluster.move_node_to("n3", address);
     cluster.start_node("n3");
     cluster.leave_out("n3");
-    // It tells each of them that it is in another cluster, and they go on.
+    // The restored node tells each of the others that it is in another cluster, and they go on.
     for name in ["n1", "n2"] {
         cluster.terminate(name, Signal::TERM);
         cluster.start_node(name);
@@ -322,7 +322,7 @@ fn nodes_that_all_moved_at_once_are_told_where_the_others_are() {
     }
     cluster.raft_leader();
 
-    // They go back one after another, and nobody looks for them elsewhere.
+    // The nodes go back one after another, and nobody looks for them elsewhere.
     for (name, home) in all.iter().zip(homes) {
         cluster.terminate(name, Signal::TERM);
         cluster.move_node_to(name, home);

@@ -105,7 +105,7 @@ fn hooks_come_in_order_and_know_what_for() {
     assert_eq!(std::fs::read_to_string(&log).unwrap(), expected);
 }
 
-/// It died of a request to end that came while it ran.
+/// Regression: the hook died of a request to end that came while it ran.
 #[test]
 fn the_hook_after_the_command_has_its_time_whenever_it_is_to_end() {
     let cluster = Plan::new(1).without_candidates().start();
@@ -174,7 +174,7 @@ fn slots_are_leaders_side_by_side() {
     }
 }
 
-/// It waited for the slot that it had given away, and for no other.
+/// Regression: the wrapper waited for the slot that it had given away, and for no other.
 #[test]
 fn whoever_hands_a_slot_over_waits_for_all_of_them() {
     let cluster = Plan::new(1).without_candidates().start();
@@ -354,7 +354,7 @@ fn a_wrapper_in_the_background_leaves_the_terminal_to_the_shell() {
     assert_eq!(code, Some(5), "{shown}");
 }
 
-/// It stayed with the group of the dead command, and no key press reached anybody.
+/// Regression: the terminal stayed with the dead command's group, and no key press reached anybody.
 #[test]
 fn the_terminal_is_the_next_commands_too_when_a_supervisor_was_killed() {
     let dir = tempfile::tempdir().unwrap();

@@ -52,7 +52,7 @@ fn it_is_asked_to_stop_by_the_signal_that_it_knows() {
     assert_eq!(first.process.exit_code(), 120);
 }
 
-/// After three looks it was never asked again, and nobody heard of it.
+/// Regression: after three looks the ready check was never asked again, and nobody heard of it.
 #[test]
 fn nobody_contends_before_it_is_ready() {
     let cluster = Plan::new(1).without_candidates().start();
@@ -60,7 +60,7 @@ fn nobody_contends_before_it_is_ready() {
     let text = format!("#!/bin/sh\necho >>{}\ntest -e {}\n", asked.display(), ready.display());
     std::fs::write(&check, text).unwrap();
     make_executable(&check);
-    // That is also the longest time for one look.
+    // The interval is also the longest time for one look.
     let more = format!("--ready-check {} --check-interval 400ms", check.display());
     let first = Wrapper::start(&cluster, "w1", &more, MEEK);
     assert!(first.says("refused").text("reason").contains("--ready-check"));

@@ -193,7 +193,7 @@ fn what_comes_after_a_kill_dies_before_the_lease_is_over_too() {
     assert_eq!(first.process.exit_code(), 121);
 }
 
-/// It claimed that all had been killed in time, while a grandchild had written all along.
+/// Regression: the front claimed that all had been killed in time, while a grandchild wrote on.
 #[test]
 fn whoever_wakes_up_too_late_says_so() {
     let (cluster, _) = field();
@@ -225,7 +225,7 @@ fn a_stopped_wrapper_stays_the_leader_and_wakes_up_to_a_living_command() {
     let token = first.says("child_started").number("token");
     first.command_says("runs");
     first.process.signal(Signal::STOP);
-    // It would lead as soon as the lease were over, and waits for three times as long.
+    // The second wrapper would lead as soon as the lease were over, and waits three times as long.
     let second = crate::support::tenure("run demo --wait 3s --ttl 1s --stop-timeout 300ms")
         .url(&cluster.url())
         .arg("--kill-margin=150ms")
@@ -243,8 +243,8 @@ fn a_stopped_wrapper_stays_the_leader_and_wakes_up_to_a_living_command() {
     witness.saw_one_at_a_time(1);
 }
 
-/// It ended for good, although it was to go on for ever: a suspended machine came back without its
-/// service, and a quorum of wrappers lost a vote with each such stall.
+/// Regression: the wrapper ended for good, although it was to go on for ever: a suspended machine
+/// came back without its service, and a quorum of wrappers lost a vote with each such stall.
 #[test]
 fn a_freeze_that_outlasts_the_lease_is_a_loss_and_not_the_end() {
     let (cluster, witness) = field();
@@ -289,7 +289,7 @@ fn a_stopped_command_can_still_be_stopped() {
     first.command_says("runs");
     Other::new(child).signal(Signal::STOP);
     first.process.ask_to_stop(Signal::TERM);
-    // It died of the request, once it was let go on; nothing had to be killed.
+    // The command died of the request, once it was let go on; nothing had to be killed.
     let code = first.process.exit_code();
     assert!([137, 143].contains(&code), "{code}");
     witness.nothing_is_left();
@@ -325,7 +325,7 @@ fn what_a_command_leaves_behind_is_asked_to_stop_also_beside_a_check() {
     witness.nothing_is_left();
 }
 
-/// It kept the lock for as long as it paused before it contended again.
+/// Regression: the wrapper kept the lock for as long as it paused before it contended again.
 #[test]
 fn a_wrapper_that_rests_after_a_loss_keeps_nobody_waiting() {
     let dir = tempfile::tempdir().unwrap();

@@ -76,7 +76,7 @@ fn the_lock_outlives_a_killed_supervisor_until_the_rest_is_dead() {
 #[test]
 fn the_lock_outlives_both_for_as_long_as_a_descendant() {
     let field = Field::new();
-    // It ends when it may, and with the directory of the test.
+    // The grandchild ends when the test lets it, or with the directory of the test.
     let grandchild = "setsid sh -c 'while test -e tokens -a ! -e enough; do sleep 0.02; done' \
                       >/dev/null 2>&1 & echo runs; while :; do sleep 0.05; done";
     let first = field.start("w1", &format!("cd {}; {grandchild}", field.path().display()));

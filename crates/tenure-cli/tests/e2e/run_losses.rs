@@ -87,7 +87,7 @@ fn a_hand_over_waits_for_the_command_and_the_place_in_the_queue_is_kept() {
     let second = start("w2");
     second.says("standby");
     cluster.tenure(&format!("transfer {DEMO} --to w2")).ok();
-    // It could be stopped before it has left its mark.
+    // Without this wait, the second command could be stopped before it has left its mark.
     second.command_says("runs");
     assert_eq!(first.says("demoting").text("reason"), "handover");
     let from = cluster.journal.mark();
@@ -130,7 +130,7 @@ fn an_ill_leader_resigns_and_does_not_come_back_ill() {
     first.process.ask_to_stop(Signal::TERM);
 }
 
-/// It was stopped together with the command, and that counted as a failure.
+/// Regression: the check was stopped together with the command, and that counted as a failure.
 #[test]
 fn a_check_that_is_cut_short_keeps_nobody_from_contending_again() {
     let cluster = Plan::new(1).without_candidates().start();

@@ -33,7 +33,7 @@ fn later_versions_run_and_earlier_ones_say_that_they_did_not() {
     }
     let passed = slot("v1.9.5").expect(119);
     assert!(passed.err.contains("v1.11.0") && passed.err.contains("--again"), "{passed:?}");
-    // It said that the other one runs again.
+    // Regression: the message said that the later slot runs again.
     let again = slot("v1.9.5 --again").expect(0);
     assert!(again.out == "v1.9.5\n" && again.err.contains("runs slot v1.9.5"), "{again:?}");
     // As the version before this one has recorded it.
@@ -89,7 +89,8 @@ fn what_was_never_started_does_not_use_up_its_slot() {
     assert_eq!(today().expect(0).out, "");
 }
 
-/// Elected again, it found its own slot taken, and ended with 0 as if the work had been done.
+/// Regression: elected again, the instance found its own slot taken, and ended with 0 as if the
+/// work had been done.
 #[test]
 fn a_slot_whose_tenure_was_lost_before_the_start_is_not_called_done() {
     let cluster = Plan::new(1).without_candidates().start();
@@ -104,7 +105,8 @@ fn a_slot_whose_tenure_was_lost_before_the_start_is_not_called_done() {
     assert!(said.contains("by this very instance") && said.contains("--again"), "{said}");
 }
 
-/// It said that leadership was lost before the command had ended, and that --again runs it.
+/// Regression: the wrapper said that leadership was lost before the command had ended, and that
+/// `--again` runs it.
 #[test]
 fn a_slot_whose_work_was_done_before_the_loss_is_called_done() {
     let cluster = Plan::new(1).without_candidates().start();
@@ -116,7 +118,7 @@ fn a_slot_whose_work_was_done_before_the_loss_is_called_done() {
     assert_eq!(first.process.exit_code(), 0);
 }
 
-/// The next supervisor ended with 0 as well.
+/// Regression: the next supervisor ended with 0, as if the work had been done.
 #[test]
 fn a_slot_whose_supervisor_was_killed_before_the_start_is_not_called_done() {
     let (dir, journal) = (tempfile::tempdir().unwrap(), Arc::default());

@@ -101,7 +101,7 @@ fn three_identical_command_lines_are_a_quorum_of_their_own() {
     witness.saw_one_at_a_time(2);
 }
 
-/// It was told to start again soon, for the sake of a vote that it never had.
+/// Regression: the user was told to start the member again soon, for a vote that it never had.
 #[test]
 fn a_member_that_never_started_is_missed_by_nobody() {
     let dir = tempfile::Builder::new().prefix("tnr").tempdir().unwrap();

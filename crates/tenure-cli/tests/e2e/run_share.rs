@@ -100,14 +100,14 @@ fn nobody_takes_more_partitions_than_it_may() {
     }
 }
 
-/// The others left it a share, and nobody led that until it was ready.
+/// Regression: the others left such an instance a share, and nobody led that until it was ready.
 #[test]
 fn an_instance_that_is_not_ready_takes_no_share() {
     let _permit = Permit::take();
     let dir = tempfile::tempdir().unwrap();
     let journal = Arc::<Journal>::default();
     let [check, ready] = ["check", "ready"].map(|name| dir.path().join(name));
-    // It is asked about a partition, as it was before there was this wait.
+    // The ready check is asked about a partition, as it was before there was this wait.
     let text = format!("#!/bin/sh\ntest $TENURE_PARTITION -lt 4 && test -e {}\n", ready.display());
     fs::write(&check, text).unwrap();
     make_executable(&check);
@@ -120,7 +120,7 @@ fn an_instance_that_is_not_ready_takes_no_share() {
     let late = start("w2", &format!("--ready-check {}", check.display()));
     assert!(late.says("refused").text("reason").contains("--ready-check"));
     let third = start("w3", "");
-    // It would be one of four if the second instance had a share, too.
+    // The third instance would get one of four if the second had a share, too.
     runs(&journal, &third, PARTITIONS / 2);
     fs::write(&ready, "").unwrap();
     runs(&journal, &late, 1);
@@ -129,7 +129,7 @@ fn an_instance_that_is_not_ready_takes_no_share() {
     }
 }
 
-/// It kept its share for ever, and nobody did that work.
+/// Regression: the instance kept its share for ever, and nobody did that work.
 #[test]
 fn an_instance_whose_command_fails_loses_its_share_until_it_is_needed() {
     let _permit = Permit::take();
@@ -145,7 +145,7 @@ fn an_instance_whose_command_fails_loses_its_share_until_it_is_needed() {
     sick.command_says("tries");
     let mut well = start("w2", MEEK);
     runs(&journal, &well, PARTITIONS / 2);
-    // That takes longer than the journal waits for one thing, and many things happen meanwhile.
+    // Losing the share takes longer than the journal waits for one thing; much happens meanwhile.
     let mut seen = 0;
     while well.events().iter().filter(|line| line.text("text") == "runs").count() < PARTITIONS {
         let more = |lines: &[Line]| (lines.len() > seen).then_some(lines.len());
@@ -157,7 +157,7 @@ fn an_instance_whose_command_fails_loses_its_share_until_it_is_needed() {
     sick.process.ask_to_stop(Signal::TERM);
 }
 
-/// The same piece of work may belong to partition 1 of 2 and to 2 of 3.
+/// One piece of work may belong to partition 1 of 2 and to 2 of 3.
 #[test]
 fn who_comes_with_another_number_of_partitions_waits_and_says_so() {
     let _permit = Permit::take();
@@ -186,7 +186,8 @@ fn who_comes_with_another_number_of_partitions_waits_and_says_so() {
     assert!(new.process.stderr().contains(&why), "{}", new.process.stderr());
 }
 
-/// They had stopped at once, and then nobody led for as long as the lease of the dead one lasted.
+/// Regression: the commands had stopped at once, and then nobody led for as long as the lease of
+/// the dead instance lasted.
 #[test]
 fn a_killed_instance_leaves_its_partitions_to_others_at_once() {
     let cluster = crate::support::cluster::Plan::new(1).without_candidates().start();
@@ -226,7 +227,7 @@ fn commands_of_partitions_end_gracefully_when_everybody_is_asked() {
     assert_eq!(said, PARTITIONS, "{}", first.process.stderr());
 }
 
-/// It ended, with 0, while commands were still being killed.
+/// Regression: the instance ended, with 0, while commands were still being killed.
 #[test]
 fn whoever_asks_twice_gets_an_end_when_all_commands_are_dead() {
     let _permit = Permit::take();
@@ -239,7 +240,7 @@ fn whoever_asks_twice_gets_an_end_when_all_commands_are_dead() {
     let started = journal.wait(0, "a command", |line| line.event == "child_started");
     let supervisor = Other::new(u32::try_from(started.number("warden")).unwrap());
     let holder = Other::new(started.run);
-    // It kills nothing before it goes on.
+    // The supervisor kills nothing until it is let go on.
     supervisor.signal(Signal::STOP);
     while holder.runs() {
         first.process.ask_to_stop(Signal::INT);

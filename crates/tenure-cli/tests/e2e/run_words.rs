@@ -67,7 +67,7 @@ fn a_hook_knows_who_leads_and_who_did() {
     let words = format!("--url {} {FAST} {more}", cluster.url());
     let mut command = crate::support::process::program();
     command.args(["run", DEMO, "--id", "w3", "--events-fd", "1"]).args(words.split_whitespace());
-    // That is also the longest time for one check.
+    // The interval is also the longest time for one check.
     command.args(["--check-interval", "400ms", "--check-fail", "1"]);
     command.arg("--check").arg(format!("'{}' \"a b\"", check.display()));
     command.args(["--", "sh", "-c", "sleep 1; exit 7"]);
@@ -201,7 +201,7 @@ fn says_of_its_wait(url: &str) -> String {
     waits.unwrap_or_default()
 }
 
-/// It waited for a wrong port for ever, and said no more than that it waits.
+/// Regression: the wrapper waited for a wrong port for ever, and said no more than that it waits.
 #[test]
 fn who_waits_for_a_store_says_what_is_wrong_with_it() {
     let dir = tempfile::tempdir().unwrap();

@@ -95,13 +95,13 @@ fn a_setting_is_written_watched_and_never_overwritten_unseen() {
     assert!(limits["used"].as_u64().unwrap() > 70_000, "{limits}");
 }
 
-/// It wrote an empty setting of that name.
+/// Regression: `config set NAME=VALUE` wrote an empty setting with all of that as its name.
 #[test]
 fn a_value_behind_an_equals_sign_is_asked_about() {
     let cluster = Plan::new(1).without_candidates().start();
     let refused = config(&cluster, "set billing/rate=5").run().expect(2);
     refused.explains(&["no value for billing/rate=5", "tenure config set billing/rate 5"]);
-    // A name may hold one.
+    // A name may hold an equals sign.
     let file = cluster.path().join("value");
     std::fs::write(&file, "8").unwrap();
     config(&cluster, "set env=test 7").ok();

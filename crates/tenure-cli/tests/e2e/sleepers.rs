@@ -86,7 +86,7 @@ fn say_what_the_sleeper_would_say(cluster: &Cluster, session: SessionId, token: 
         Command::Resign { session, election: election(), token },
         Command::Yield { session, election: election(), token },
     ];
-    // It speaks for the sleeper's process, and its own death must prove nothing about that.
+    // This client speaks for the sleeper's process, and its own death must prove nothing of that.
     let options = ClientOptions {
         process: Some(session.process),
         local_proof: false,

@@ -43,7 +43,7 @@ fn another_cluster_at_a_known_address_is_refused_until_it_is_named_or_has_taken_
         of.tenure("cluster status --json").ok().json()["cluster"].as_str().unwrap().to_owned()
     };
     let here = format!("tenure://{}", cluster.address("n1"));
-    // The same node, under what is taken for the name of another machine.
+    // This URL leads to the same node, under what is taken for the name of another machine.
     let url = here.replace("127.0.0.1", "127.1");
     let state = cluster.path().join("state");
     let at = |url: &str, words: &str| tenure(words).url(url).env("XDG_STATE_HOME", &state).run();

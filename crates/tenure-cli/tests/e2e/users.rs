@@ -84,7 +84,7 @@ fn who_may_not_contend_is_told_so_and_not_that_somebody_else_leads() {
     }
     let doctor = shared.by(OTHER, "doctor").run().expect(1);
     assert!(doctor.out.contains("chmod a+rw"), "{doctor:?}");
-    // Its owner mends it by contending again.
+    // The owner of the lock file mends it by contending again.
     shared.by(ONE, &format!("run job {FAST} -- true")).ok();
     shared.by(OTHER, &format!("lock -n job {FAST} -- true")).ok();
 }

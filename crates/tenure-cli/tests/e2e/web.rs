@@ -15,7 +15,7 @@ fn a_cluster_is_shown_and_steered_over_http() {
     let (first, other) = (Web::of(&cluster, &leader.id), cluster.another(&[&leader.id]));
     let other = Web::of(&cluster, &other);
 
-    // What it shows is what the commands show.
+    // HTTP shows what the commands show.
     let begun = Instant::now();
     let election = loop {
         let election = other.get("/v1/elections/demo?confirm=1").ok();
@@ -113,7 +113,7 @@ fn what_is_wrong_is_said_and_changes_nothing() {
         ("DELETE /v1/elections/demo", String::new(), "", 405, "method"),
         ("GET /v1/elections/demo/pause", String::new(), "", 405, "method"),
         ("GET /v1/elections/demo/candidates/x", String::new(), "", 405, "method"),
-        // That is how a name with a slash is first written.
+        // People first write a name with a slash like this.
         ("GET /v1/elections/eu/billing", String::new(), "", 404, "no_page"),
         ("DELETE /v1/elections/demo/candidates/x", String::new(), "", 404, "no_candidate"),
         ("PUT /v1/elections/demo/candidates/x?ttl_ms=20", String::new(), "", 400, "bad_request"),

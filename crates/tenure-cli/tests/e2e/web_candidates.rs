@@ -42,7 +42,7 @@ fn who_leads_by_curl_is_followed_when_its_work_has_stopped_and_not_before() {
     let mut events = web.follow("/v1/elections/jobs/events", "");
     let own = "/v1/elections/jobs/candidates";
 
-    // It said that its work ends with its process: that is seen at once.
+    // The first candidate says that its work ends with its process: that end is seen at once.
     let mut first = start("a", "ends=process&value=%3Cb%3E%22x%22");
     assert_eq!(events.wait("elected", "jobs")["leader"]["value"], "<b>\"x\"");
     wait(&heard, "a", "elected");
@@ -54,7 +54,7 @@ fn who_leads_by_curl_is_followed_when_its_work_has_stopped_and_not_before() {
     println!("taken over after {took} ms");
     assert!(took < 1000, "a lease of 5 s did not run out: {took} ms");
 
-    // This one said nothing of the kind: whatever works for it may believe to the end of its lease.
+    // The second did not say so: whatever works for it may believe to the end of its lease.
     let third = start("c", "checks=true");
     wait(&heard, "c", "contends");
     second.kill();
@@ -121,7 +121,7 @@ fn a_quorum_that_answers_late_costs_nobody_a_candidacy() {
         cluster.pause(name);
     }
     let _client = curl(&web, "a", "checks=true&ttl_ms=1000", cluster.path(), &heard);
-    // It is asked for, and no quorum answers for longer than its lease.
+    // The candidacy is asked for, and no quorum answers for longer than its lease.
     let contends = "tenure_is_leader{election=\"jobs\",candidate=\"a\"} 0";
     until("a candidate", || web.get("/metrics").text.contains(contends).then_some(()));
     let before = silence().unwrap_or_default();

@@ -58,7 +58,7 @@ fn python_and_javascript_lead_one_after_the_other_and_never_together() {
     let mut second = start("node", "b");
     contends(&web, "b", &heard);
 
-    // One that stands still loses its lease, and knows that when it goes on.
+    // A leader that stands still loses its lease, and knows that when it goes on.
     first.signal(Signal::STOP);
     let follows = wait(&heard, "b", "leads");
     assert!(follows.number("token") > leads.number("token"));
@@ -66,7 +66,7 @@ fn python_and_javascript_lead_one_after_the_other_and_never_together() {
     wait(&heard, "a", "stopped");
     first.kill();
 
-    // One that stops by itself is followed at once.
+    // A leader that stops by itself is followed at once.
     let mut third = start("python", "c");
     contends(&web, "c", &heard);
     let asked = second.ask_to_stop(Signal::TERM);
@@ -75,7 +75,7 @@ fn python_and_javascript_lead_one_after_the_other_and_never_together() {
     assert_eq!(second.exit_code(), 0, "{}", second.stderr());
     third.ask_to_stop(Signal::TERM);
     assert_eq!(third.exit_code(), 0, "{}", third.stderr());
-    // Its lease would have lasted on.
+    // A worker that has left does not believe that it leads, though its lease would have lasted on.
     for id in ["b", "c"] {
         assert_eq!(wait(&heard, id, "left").body["believes"], false, "{id}");
     }
@@ -194,7 +194,7 @@ for (let times = 0; times < 20; times += 1) {
 }
 ";
 
-/// It was told that another one has its id.
+/// Regression: a candidate that had just left was told that another one has its id.
 #[test]
 fn who_has_left_contends_again_at_once() {
     let cluster = Plan::new(1).without_candidates().with("--http=127.0.0.1:0").start();

@@ -209,7 +209,7 @@ fn a_page_keeps_a_connection_while_it_is_looked_at_and_then_shows_what_is_there(
     browser.eval("hide(false)");
     browser.shows("❚❚ paused");
 
-    // That an election is forgotten is no event.
+    // No event tells the page that an election is forgotten.
     browser.shows("nightly");
     cluster.tenure("forget nightly").ok();
     browser.until("!document.body.innerText.includes('nightly')");

@@ -34,7 +34,7 @@ struct Client {
     web: Web,
     id: &'static str,
     lines: BufReader<TcpStream>,
-    /// Its first line.
+    /// The first line of the port's answer.
     terms: Value,
 }
 
@@ -212,7 +212,7 @@ fn who_does_not_wait_is_told_so_and_a_slot_is_taken_once() {
     let mut second = attempt("b", "slot=2026-12-25T11").unwrap();
     let (token, _) = second.leads();
     std::thread::scope(|scope| {
-        // Regression: one that had left was elected later, and took its slot along.
+        // Regression: a candidate that had left was elected later, and took its slot along.
         let leaves = scope.spawn(|| attempt("c", "wait_ms=600000&slot=z").err().unwrap());
         until("c", || (web.get("/v1/elections/jobs").ok()["candidates"] == 2).then_some(()));
         web.ask(&format!("DELETE {PATH}/c"), "", "").ok();
@@ -232,7 +232,8 @@ fn a_tenure_goes_on_at_every_kind_of_port_and_ends_by_its_clients_word() {
     let mut client =
         Client::contend(&Web::of(&cluster, "n1"), "a", &format!("{LONG}&resumable=true"));
     let tenure = client.leads();
-    // Its node dies, it moves to a relay, it comes again to the same port, and leaves one that lives on.
+    // The client's node dies; it moves to a relay, comes again to the same port, and leaves one
+    // that lives on.
     cluster.kill("n1");
     let mut left = Vec::new();
     for name in ["n2", "n4", "n4", "n3"] {

@@ -119,7 +119,7 @@ fn whoever_leads_one_of_several_slots_says_so() {
 #[test]
 fn who_cannot_reach_its_store_is_alive_and_not_ready() {
     let (dir, journal) = (tempfile::tempdir().unwrap(), Arc::<Journal>::default());
-    // It takes connections and never says anything.
+    // This store takes connections and never says anything.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let (url, http) = (format!("redis://{}", silent.local_addr().unwrap()), free_address());
     let log = dir.path().join("log");

@@ -102,7 +102,7 @@ fn votes_move_to_zones_that_join_later() {
         let members = status["members"].as_array().expect("members");
         members.iter().any(|member| member["node"] == *learner && member["zone"] == *zone)
     });
-    // It hears the quorum leader alone, which was taken for a lost quorum.
+    // Regression: a learner hears the quorum leader alone, which was taken for a lost quorum.
     let checked = cluster.tenure_at(&learner, "check").ok();
     assert!(checked.out.contains("3 of 3 voters are heard"), "{checked:?}");
     // The votes that moved count.

@@ -26,7 +26,7 @@ use super::{
 };
 use crate::support::hosts::Hosts;
 
-/// They have led once, and nothing is missing.
+/// Three hosts, of which one has led already, and no voter is missing.
 fn settled() -> Field {
     let field = Field::with(3, ["", ""]);
     field.hosts.leads_after(0);
@@ -77,7 +77,7 @@ fn lost_hosts_are_replaced_in_time() {
             gaps.entry(kind).or_default().push(gap);
         }
         site.hosts.plug(host, "up");
-        // Its candidates connect again. Not every store says who waits.
+        // The host's candidates connect again. Not every store says who waits.
         sleep(Duration::from_secs(8));
         site.settles();
     }

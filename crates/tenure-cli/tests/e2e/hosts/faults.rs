@@ -23,25 +23,25 @@ pub(super) fn succeeded(hosts: &Hosts, last: &Act, bound: Duration) {
 /// Each of these takes the leader of three away from the others, and `bound` is how long they may
 /// be without one.
 pub(super) fn take_the_leader_away(hosts: &Hosts, bound: Duration) {
-    // Nothing comes from its host, and nothing arrives there.
+    // Nothing comes from the leader's host, and nothing arrives there.
     let last = hosts.goes_on(1);
     hosts.plug(last.host(), "down");
     succeeded(hosts, &last, bound);
     hosts.plug(last.host(), "up");
 
-    // It stands still for longer than its lease, and wakes up with what it was about to do.
+    // The leader stands still for longer than its lease, and wakes with what it was about to do.
     let last = hosts.goes_on(20);
     hosts.signal_all(last.host(), "STOP");
     succeeded(hosts, &last, bound);
     hosts.signal_all(last.host(), "CONT");
 
-    // It is heard, and hears nobody.
+    // The leader is heard, and hears nobody.
     let last = hosts.goes_on(20);
     hosts.deafen(last.host(), &others(3, last.host()));
     succeeded(hosts, &last, bound);
     hosts.heal();
 
-    // Two halves, and it is alone in one of them.
+    // Two halves, and the leader is alone in one of them.
     let last = hosts.goes_on(20);
     let rest = others(3, last.host());
     hosts.leave_only(&[(rest[0], rest[1])]);

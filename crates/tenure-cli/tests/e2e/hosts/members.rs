@@ -121,7 +121,7 @@ fn a_vote_that_was_lost_comes_back() {
         said.is_ok_and(|said| said["node"] == own).then_some(())
     });
 
-    // Its data is lost: it says what to do, and that helps.
+    // The node's data is lost: it says what to do, and that helps.
     let token = field.hosts.goes_on(1).token;
     field.hosts.end(host, &name, "KILL");
     field.hosts.sh(host, &format!("rm -r {disk}/data"));

@@ -51,7 +51,7 @@ pub(super) struct Site {
     pub(super) hosts: Hosts,
     pub(super) store: Store,
     pub(super) url: String,
-    /// Those that can be had at this store.
+    /// The kinds of candidates that can be had at this store.
     pub(super) kinds: Vec<Kind>,
 }
 
@@ -177,7 +177,7 @@ impl Site {
         self.kinds.iter().map(|kind| (*kind, stops(*kind))).collect()
     }
 
-    /// The same since they were counted last.
+    /// How often the work of each kind was stopped since the count in `before`.
     pub(super) fn stops_since(&self, before: &[(Kind, usize)]) -> Vec<(Kind, usize)> {
         let both = self.stops().into_iter().zip(before);
         let stops = both.map(|((kind, now), (_, before))| (kind, now - before));

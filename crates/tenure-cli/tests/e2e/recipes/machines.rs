@@ -32,7 +32,7 @@ const SWITCH: &str = "set -e; mount -t tmpfs none /run; ip link add br0 type bri
 #[derive(Debug)]
 struct Machine {
     starter: Child,
-    /// Its systemd, as this computer counts processes.
+    /// The machine's systemd, as this computer counts processes.
     systemd: u32,
 }
 

@@ -60,7 +60,7 @@ fn timers_of_systemd_on_two_hosts_do_a_job_once() {
     let units = [
         ("nightly.service", recipe.file("/etc/systemd/system/nightly.service")),
         ("nightly.timer", recipe.file("/etc/systemd/system/nightly.timer")),
-        // It is not three o'clock.
+        // The test cannot wait for three o'clock.
         ("nightly.timer.d/soon.conf", "[Timer]\nOnActiveSec=1ms\nAccuracySec=1ms\n"),
         ("timers.target", "[Unit]\n"),
         ("basic.target", "[Unit]\n"),
@@ -112,7 +112,7 @@ fn one_schedules(stage: &mut Stage, line: &str, election: &str, sent: impl Fn(&S
     stage.signal(second, "TERM");
     stage.had_leaders(election, 2);
     stage.without_tenure();
-    // It is the same night again, and Celery remembers that it has worked.
+    // The night is the same again, and Celery remembers that it has worked.
     stage.ok("rm -f /srv/*/celerybeat-schedule*");
     HOSTS.iter().for_each(|host| stage.start(host, line));
     stage.until("work of both", |stage| sent(stage) == 4);

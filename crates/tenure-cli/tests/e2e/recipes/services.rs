@@ -123,7 +123,7 @@ fn a_pod_of_the_quorum_that_lost_its_volume_joins_again() {
     stage.write("settings", &format!("TENURE_JOIN={joins}\n"));
     for pod in ["tenure-2", "tenure-1"] {
         lose(&stage, pod);
-        // It has another number since.
+        // The pod's node has another number once it has joined anew.
         stage.until("place of the pod", |stage| {
             let said = stage.sh(&format!("tenure cluster status --json --url {url}"));
             let said = said.and_then(|said| serde_json::from_str::<Value>(&said).ok());

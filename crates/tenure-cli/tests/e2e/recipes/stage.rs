@@ -36,7 +36,7 @@ cat >/dev/null"#;
 #[derive(Debug)]
 pub(super) struct Stage {
     keeper: Child,
-    /// Its first process, as this machine counts.
+    /// The stage's first process, as this machine counts.
     first: u32,
     running: Vec<Child>,
     /// Whether its commands have the client's certificate in their environment.
@@ -191,7 +191,7 @@ impl Stage {
         output.status.success().then_some(said)
     }
 
-    /// The same where it must go well.
+    /// Like `sh`, but fails the test unless the script goes well.
     #[track_caller]
     pub(super) fn ok(&self, script: &str) -> String {
         let output = self.enter("ops", script).output().unwrap();

@@ -28,7 +28,7 @@ impl Browser {
     #[track_caller]
     pub(crate) fn open(url: &str) -> Self {
         let profile = tempfile::tempdir().unwrap();
-        // It reads from the third file and writes to the fourth.
+        // Chromium reads from file descriptor 3 and writes to 4.
         let mut command = Command::new("sh");
         command.args([
             "-c",
@@ -175,7 +175,7 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // Its other processes end with the pipe.
+        // Chromium's other processes end with the pipe.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

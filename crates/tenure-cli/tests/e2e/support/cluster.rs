@@ -39,7 +39,7 @@ pub(crate) struct Plan {
 /// Who leads, as all live nodes show it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Leader {
-    /// Its id.
+    /// The leader's id.
     pub(crate) id: String,
     /// With which token.
     pub(crate) token: u64,
@@ -284,7 +284,7 @@ impl Cluster {
         self.move_node_to(name, free_address());
     }
 
-    /// The same, to a place that is known: where it was before, say.
+    /// Like `move_node`, to an address that is known: where the node was before, say.
     pub(crate) fn move_node_to(&mut self, name: &str, address: String) {
         let node = self.nodes.get_mut(name).unwrap();
         (node.address, node.start) = (address, String::new());
@@ -333,7 +333,7 @@ impl Cluster {
         (at, process.exit_code())
     }
 
-    /// What it shows does not count any more, although it runs.
+    /// What this node shows does not count any more, although it runs.
     pub(crate) fn leave_out(&mut self, name: &str) {
         self.nodes.get_mut(name).unwrap().gone = true;
     }
@@ -369,7 +369,7 @@ impl Cluster {
             let mut shown = runs.iter().map(|(_, run)| view(lines, *run)?.leader());
             let (id, first) = shown.next()??;
             let agree = shown.all(|other| other == Some((id.clone(), first)));
-            // Its own word may be read later than what others say about it.
+            // The leader's own word may be read later than what others say about it.
             let says = |line: &Line| line.is("elected", DEMO) && line.number("token") == first;
             let agree = agree && first > token && lines.iter().any(says);
             agree.then_some(Leader { id, token: first })
@@ -395,7 +395,7 @@ impl Cluster {
         self.journal.wait_until("quorum leader", |lines| {
             let roles: Option<Vec<_>> = runs.iter().map(|(_, run)| role(lines, *run)).collect();
             let mut roles = roles?;
-            // They know of no term.
+            // Relays know of no term.
             roles.retain(|line| line.text("role") != "member");
             let leads = |line: &&&Line| line.text("role") == "leader";
             let leader = roles.iter().filter(leads).max_by_key(|line| line.number("term"))?;

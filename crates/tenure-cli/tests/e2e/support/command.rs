@@ -67,7 +67,7 @@ impl Call {
         self.env("TENURE_DIR", dir)
     }
 
-    /// The same as another user, who has this copy of the program.
+    /// This call as another user, who has this copy of the program.
     pub(crate) fn by(self, user: u32, program: &Path) -> Self {
         let mut starter = Command::new("setpriv");
         starter.args([format!("--reuid={user}"), format!("--regid={user}")]);
@@ -75,7 +75,7 @@ impl Call {
         self.from(starter)
     }
 
-    /// The same, started by a program that becomes this one, with these arguments for itself.
+    /// This call, started by a program that becomes `tenure`; `words` are its name and arguments.
     pub(crate) fn started_by(self, words: &str) -> Self {
         let mut words = words.split_whitespace();
         let mut starter = Command::new(words.next().unwrap());

@@ -35,8 +35,8 @@ impl Etcd {
         Self::run(Path::new("etcd"), &dir.join("etcd"), "true")
     }
 
-    /// The same, with the data of an earlier start and without the JSON interface: Debian's has none either
-    /// when it is started with a file of settings.
+    /// Like `start`, with the data of an earlier start and without the JSON interface: Debian's
+    /// etcd has none either when it is started with a file of settings.
     pub(crate) fn start_without_json(dir: &Path) -> Self {
         Self::run(Path::new("etcd"), &dir.join("etcd"), "false")
     }
@@ -150,7 +150,7 @@ pub(crate) fn post(address: &str, path: &str, body: &Value) -> (u16, Value) {
     (status, serde_json::from_str(last).unwrap_or_else(|_| json!({ "text": text })))
 }
 
-/// The same, and it must succeed.
+/// Like `post`, but fails the test unless the call succeeds.
 #[track_caller]
 pub(crate) fn ask(address: &str, path: &str, body: &Value) -> Value {
     let (status, answer) = post(address, path, body);
@@ -158,7 +158,7 @@ pub(crate) fn ask(address: &str, path: &str, body: &Value) -> Value {
     answer
 }
 
-/// The same text in base64, as bytes travel in JSON.
+/// A text in base64, as bytes travel in JSON.
 pub(crate) fn base64(text: &str) -> String {
     const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let letters = text.as_bytes().chunks(3).flat_map(|three| {

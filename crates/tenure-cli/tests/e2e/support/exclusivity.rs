@@ -84,7 +84,7 @@ fn end(lines: &[Line], election: &str, run: u32, token: u64) -> u64 {
         }
     }
     match (lost, lease) {
-        // What it believed when it was paused or cut off was no longer than its lease.
+        // A leader that was paused or cut off believed for no longer than its lease.
         (Some(lost), Some(lease)) => given_up.min(lost).min(lease),
         (Some(lost), None) => given_up.min(lost),
         (None, _) => given_up,

@@ -27,17 +27,17 @@ use super::{
 #[derive(Debug)]
 struct Namespaces {
     keeper: Child,
-    /// Its first process, as this machine counts.
+    /// The first process in the namespaces, as this machine counts.
     first: u32,
 }
 
 impl Namespaces {
-    /// Its first process prepares it with this script.
+    /// The first process prepares the namespaces with this script.
     #[track_caller]
     fn new(kinds: &[&str], script: &str) -> Self {
         let mut command = Command::new("unshare");
-        // Its input ends with the test. Until then it buries orphans, as the first process of a
-        // machine.
+        // The first process ends with its input, and so with the test. Until then it buries
+        // orphans, as that of a machine does.
         let script = format!("set -e; {script}; echo ready; exec >/dev/null; read -r _ || :; exit");
         command.args(kinds).args(["--net", "bash", "-c", &script]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -89,7 +89,7 @@ struct Host {
 /// Passes on what two devices receive, later.
 const DELAY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/clients/delay.py");
 
-/// All of them. Drop it to judge what has acted.
+/// All hosts of a test. Drop this to judge what has acted.
 #[derive(Debug)]
 pub(crate) struct Hosts {
     hosts: Vec<Host>,
@@ -104,7 +104,7 @@ pub(crate) struct Hosts {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Act {
     pub(crate) token: u64,
-    /// Its name.
+    /// The leader's name.
     pub(crate) id: String,
     /// When, since the machine was started.
     at: Duration,
@@ -207,7 +207,7 @@ impl Hosts {
         run(&mut self.call(host, words))
     }
 
-    /// The same, whatever the answer is.
+    /// Like `tenure`, but gives the output whatever the exit code is.
     pub(crate) fn asks(&self, host: usize, words: &str) -> String {
         let output = self.call(host, words).output().unwrap();
         String::from_utf8_lossy(&output.stdout).into_owned()
@@ -226,7 +226,7 @@ impl Hosts {
         self.start_other(host, name, program().get_program().as_ref(), words, last);
     }
 
-    /// The same with another program.
+    /// Like `start`, with another program.
     pub(crate) fn start_other(
         &mut self,
         host: usize,
@@ -256,12 +256,12 @@ impl Hosts {
         self.dir.path().join(format!("{name}.log"))
     }
 
-    /// What it has said so far.
+    /// What the process of this name has said so far.
     pub(crate) fn said(&self, name: &str) -> String {
         fs::read_to_string(self.log(name)).unwrap_or_default()
     }
 
-    /// Waits until it has said this.
+    /// Waits until the process of this name has said these words.
     #[track_caller]
     pub(crate) fn says(&self, name: &str, words: &str) {
         self.until(&format!("{words:?} of {name}"), || {
@@ -285,7 +285,7 @@ impl Hosts {
 
     // What goes wrong
 
-    /// Pulls its plug, or puts it back.
+    /// Pulls the plug of a host, or puts it back.
     #[track_caller]
     pub(crate) fn plug(&self, host: usize, state: &str) {
         run(self.switch.enter(&["--net"]).args(["ip", "link", "set", &format!("v{host}"), state]));
@@ -297,7 +297,7 @@ impl Hosts {
         run(self.switch.enter(&["--net"]).args(["ip", "link", "set", "br0", state]));
     }
 
-    /// It does not hear these others any more; they may hear it.
+    /// The host does not hear these others any more; they may hear it.
     #[track_caller]
     pub(crate) fn deafen(&self, host: usize, to: &[usize]) {
         let to: Vec<_> = to.iter().map(|host| Self::ip(*host)).collect();
@@ -384,7 +384,7 @@ impl Hosts {
         self.signal_those(host, "", signal);
     }
 
-    /// The same for what has a name that begins like this.
+    /// Like `signal_all`, for the processes whose names begin with `begins`.
     #[track_caller]
     pub(crate) fn signal_those(&self, host: usize, begins: &str, signal: &str) {
         let started = self.hosts[host - 1].running.keys().filter(|name| name.starts_with(begins));

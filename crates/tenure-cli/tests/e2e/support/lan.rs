@@ -36,7 +36,7 @@ impl Hosts {
         let mut hosts = Self { anchors: BTreeMap::new(), journal: journal.clone(), log };
         for name in [SWITCH].iter().chain(names) {
             let mut command = Command::new("unshare");
-            // It says so when the namespace is there.
+            // The shell says "there" when the namespace is made.
             command.args(["-n", "sh", "-c", "echo there; exec sleep 1000"]);
             let anchor = Process::start(name, command, &hosts.log, journal);
             let run = anchor.pid();
@@ -104,7 +104,7 @@ impl Hosts {
         let mut command = Command::new("ip");
         command.args(["-o", "monitor", "address", "neigh", "all-nsid"]);
         let watch = Process::start("kernel", self.on(SWITCH, &command), &self.log, &self.journal);
-        // It listens when it has seen something, and nobody says when that is.
+        // The monitor is known to listen once it has seen something; nothing else tells that.
         let run = watch.pid();
         while !self.journal.lines().iter().any(|line| line.run == run) {
             self.ip(SWITCH, "address replace 10.77.0.2/32 dev br0");

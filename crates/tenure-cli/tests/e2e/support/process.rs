@@ -23,7 +23,7 @@ pub(crate) fn program() -> Command {
     program_at(Path::new(env!("CARGO_BIN_EXE_tenure")))
 }
 
-/// The same with another build of it.
+/// Like `program`, with another build.
 pub(crate) fn program_at(path: &Path) -> Command {
     let mut command = Command::new(path);
     for (name, _) in std::env::vars_os() {
@@ -114,7 +114,7 @@ impl Process {
         status
     }
 
-    /// Its exit code, once it has ended by itself.
+    /// The exit code of the process, once it has ended by itself.
     #[track_caller]
     pub(crate) fn exit_code(&mut self) -> i32 {
         let status = self.wait();
@@ -125,7 +125,7 @@ impl Process {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// What it wrote to standard error.
+    /// What the process wrote to standard error.
     pub(crate) fn stderr(&self) -> String {
         String::from_utf8_lossy(&std::fs::read(&self.said).unwrap_or_default()).into_owned()
     }
@@ -186,7 +186,7 @@ pub(crate) struct Other {
 }
 
 impl Other {
-    /// It must run now.
+    /// The process must run now.
     pub(crate) fn new(pid: u32) -> Self {
         let number = i32::try_from(pid).ok().and_then(Pid::from_raw).unwrap();
         Self { pid, handle: pidfd_open(number, PidfdFlags::empty()).unwrap() }

@@ -40,7 +40,7 @@ pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// The same rules with shorter waits (`for: 10m`) and ranges (`[15m]`).
+/// These rules with shorter waits (`for: 10m`) and ranges (`[15m]`).
 fn hurried(rules: &str) -> String {
     let shorter = |length: &str| {
         let (number, unit) = length.split_at_checked(length.len().checked_sub(1)?)?;

@@ -52,7 +52,7 @@ impl Resource {
         Self { address, inner, events }
     }
 
-    /// What it has done so far.
+    /// What the resource has done so far.
     pub(crate) fn done(&self) -> Vec<Done> {
         self.inner.done.lock().unwrap().clone()
     }

@@ -49,7 +49,7 @@ impl Page {
 }
 
 impl Web {
-    /// That of a node.
+    /// The port for HTTP of a node.
     #[track_caller]
     pub(crate) fn of(cluster: &Cluster, node: &str) -> Self {
         let started = cluster.journal.wait_until("address for HTTP", |lines| {

@@ -34,13 +34,13 @@ impl Wrapper {
         Self::with(cluster, id, &format!("{FAST} {more}"), script)
     }
 
-    /// The same with other times than the fast ones.
+    /// Like `start`, with other times than the fast ones.
     pub(crate) fn with(cluster: &Cluster, id: &str, words: &str, script: &str) -> Self {
         let words = format!("--url {} {words}", cluster.url());
         Self::spawn(cluster.path(), &cluster.journal, id, DEMO, &words, script)
     }
 
-    /// The same wherever the election is kept.
+    /// Like `with`, for any election, wherever it is kept.
     pub(crate) fn spawn(
         dir: &Path,
         journal: &Arc<Journal>,
@@ -52,7 +52,7 @@ impl Wrapper {
         Self::of(program(), dir, journal, id, election, words, script)
     }
 
-    /// The same with another build of the program.
+    /// Like `spawn`, with another build of the program.
     pub(crate) fn of(
         mut command: Command,
         dir: &Path,
@@ -93,7 +93,7 @@ impl Wrapper {
         });
     }
 
-    /// Its events so far.
+    /// The wrapper's events so far.
     pub(crate) fn events(&self) -> Vec<Line> {
         let run = self.process.pid();
         self.journal.lines().into_iter().filter(|line| line.run == run).collect()

@@ -22,7 +22,7 @@ fn a_round_of_reboots_needs_no_hand() {
         let own = fleet.url_of(&[name], "");
         tenure("leader web --wait 25s").url(&own).ok();
         crate::support::web::Web::at(&fleet.machines[name].http).becomes("/readyz", 200);
-        // It keeps the log, and gets the next vote that is free: learners do not pile up.
+        // The node keeps the log, and gets the next vote that is free: learners do not pile up.
         assert_eq!(fleet.all("learner"), [name.as_str()]);
     }
     fleet.was_never_stopped(&service);
