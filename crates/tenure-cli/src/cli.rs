@@ -89,8 +89,8 @@ impl Cli {
     }
 }
 
-/// The same without TENURE_ID and TENURE_VALUE. Inside of a `tenure run` they name that process,
-/// and two of one name are in each other's way.
+/// The command line without `TENURE_ID` and `TENURE_VALUE`. Inside of a `tenure run` they name that
+/// process, and two of one name are in each other's way.
 fn nameless(command: clap::Command) -> clap::Command {
     let command = command.mut_args(|argument| {
         let variable = argument.get_env();

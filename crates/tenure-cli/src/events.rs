@@ -12,69 +12,69 @@ use tenure_quorum::clock;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub(crate) enum NodeEvent {
-    /// It listens.
+    /// The node listens.
     NodeStarted {
-        /// Its number in the cluster.
+        /// The node's number in the cluster.
         id: u64,
-        /// Its address.
+        /// The node's address.
         addr: String,
-        /// Its unix socket.
+        /// The node's unix socket.
         #[serde(default)]
         socket: Option<String>,
         /// The cluster.
         cluster: String,
-        /// Where it answers HTTP.
+        /// Where the node answers HTTP.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         http: Option<String>,
-        /// It has founded that cluster without anybody else.
+        /// The node has founded that cluster without anybody else.
         #[serde(default, skip_serializing_if = "core::ops::Not::not")]
         alone: bool,
     },
-    /// It serves clients of etcd.
+    /// The node serves clients of etcd.
     EtcdStarted {
-        /// Where they reach it.
+        /// Where those clients reach the node.
         url: String,
     },
-    /// It has no quorum, and does not hear these nodes.
+    /// The node has no quorum, and does not hear these nodes.
     NodesAwaited {
-        /// Their names.
+        /// The names of the nodes that are not heard.
         nodes: Vec<NodeName>,
     },
-    /// It has a quorum, and hears these nodes, for which it waited.
+    /// The node has a quorum, and hears these nodes, for which it waited.
     NodesHeard {
-        /// Their names.
+        /// The names of the nodes that are heard now.
         nodes: Vec<NodeName>,
     },
-    /// Its part in the Raft group changed.
+    /// The node's part in the Raft group changed.
     Role {
-        /// Its part.
+        /// The new part.
         role: RaftRole,
         /// The term.
         term: u64,
         /// Number of the quorum leader.
         leader: Option<u64>,
     },
-    /// It is the quorum leader, and a quorum has confirmed that.
+    /// The node is the quorum leader, and a quorum has confirmed that.
     QuorumLeader {
         /// The term.
         term: u64,
     },
-    /// Its own view of an election changed.
+    /// The node's own view of an election changed.
     View {
         /// The election.
         election: ElectionName,
-        /// What it believes.
+        /// What the node believes.
         #[serde(flatten)]
         belief: Belief,
     },
-    /// Its own candidate leads.
+    /// The node's own candidate leads.
     Elected {
         /// The election.
         election: ElectionName,
         /// The token.
         token: Token,
     },
-    /// Its own candidate does not lead any more.
+    /// The node's own candidate does not lead any more.
     Lost {
         /// The election.
         election: ElectionName,
@@ -83,14 +83,14 @@ pub(crate) enum NodeEvent {
         /// How.
         reason: String,
     },
-    /// Its own candidate was asked to hand over, and does.
+    /// The node's own candidate was asked to hand over, and does.
     HandOver {
         /// The election.
         election: ElectionName,
         /// The token that is about to end.
         token: Token,
     },
-    /// Its own lease, as it is renewed. Only with `--lease-events`.
+    /// The lease of the node's own candidate, as it is renewed. Only with `--lease-events`.
     Lease {
         /// The election.
         election: ElectionName,
@@ -99,7 +99,7 @@ pub(crate) enum NodeEvent {
         /// How long it lasts from `mono_ns` if it is never renewed again.
         remaining_ms: u64,
     },
-    /// It ends.
+    /// The node ends.
     Stopping {
         /// Why.
         reason: String,
@@ -117,7 +117,7 @@ pub(crate) enum ViewKind {
     Led,
     /// Nobody leads.
     Vacant,
-    /// It does not know.
+    /// The node does not know.
     Unknown,
 }
 
@@ -135,7 +135,7 @@ impl ViewKind {
 /// A leader, as short as it can be named.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LeaderTag {
-    /// Its candidate.
+    /// The candidate that leads.
     pub(crate) id: CandidateId,
     /// With which token.
     pub(crate) token: Token,
@@ -150,7 +150,7 @@ pub(crate) struct Belief {
     pub(crate) leader: Option<LeaderTag>,
     /// Revision of the last change to the election.
     pub(crate) revision: u64,
-    /// Why it does not know.
+    /// Why the node does not know.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,
 }
@@ -201,7 +201,7 @@ fn names(nodes: &[NodeName]) -> String {
 pub(crate) struct Stamp {
     /// The node.
     pub(crate) node: NodeName,
-    /// Its process.
+    /// The node's process.
     pub(crate) pid: u32,
     /// Wall time, for people.
     pub(crate) at: String,

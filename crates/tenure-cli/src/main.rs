@@ -63,7 +63,7 @@ fn main() -> ExitCode {
 fn say_the_name() {
     const NAME: &str = "/proc/self/comm";
     if std::fs::read_to_string(NAME).is_ok_and(|name| name.trim_end() == "exe") {
-        // It is for people only.
+        // The name is for people only, so a failure does not matter.
         let _ = std::fs::write(NAME, "tenure");
     }
 }
@@ -80,7 +80,7 @@ fn die_of_panics() {
 
 /// What runs a command, and ends with its exit code.
 const RUNS: [&str; 3] = ["tenure run", "tenure lock", "tenure address"];
-/// Those of them that are given a command.
+/// The commands among `RUNS` that are given a command to run.
 const RUNS_JOBS: [&str; 2] = ["tenure run", "tenure lock"];
 
 /// How a mistake in the command line ends. Where the exit code is that of a command which runs, a

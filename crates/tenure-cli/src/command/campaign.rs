@@ -108,28 +108,28 @@ enum OnLost {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 enum Event {
-    /// It contends.
+    /// The candidate contends.
     Campaigning,
     /// The store has not said anything of use for a while.
     Unanswered { reason: String },
-    /// It does not lead yet.
+    /// The candidate does not lead yet.
     Waiting {
         position: u32,
         /// Whether somebody was seen to lead: a store may let nobody lead yet.
         #[serde(skip)]
         rival: bool,
     },
-    /// It leads.
+    /// The candidate leads.
     Elected { token: Token },
     /// The lease in force has another length.
     Retimed { token: Token, ttl_ms: u64 },
-    /// It was asked to hand over, and did.
+    /// The candidate was asked to hand over, and did.
     Handover { token: Token },
-    /// It does not lead any more, against its will.
+    /// The candidate does not lead any more, against its will.
     Lost { token: Token, reason: &'static str },
-    /// It gave up.
+    /// The candidate gave leadership up.
     Resigned { token: Token },
-    /// It may not contend for now.
+    /// The candidate may not contend for now.
     Refused { reason: String },
 }
 
@@ -340,7 +340,7 @@ impl Runner {
     /// One leadership; with an exit, the process ends after it.
     async fn hold(&self, leadership: Leadership, stop: &mut StopSignals) -> Outcome<Option<Exit>> {
         let token = leadership.token();
-        // What it has become by now is told.
+        // If the lease has another length by now, the loop tells that.
         let mut ttl = self.ttl;
         loop {
             tokio::select! {

@@ -148,7 +148,7 @@ enum Online {
     Transfer {
         /// The new quorum leader [default: the best placed voter]
         node: Option<NodeName>,
-        /// The same as NODE, spelled as in `tenure transfer`
+        /// Another way to give NODE, spelled as in `tenure transfer`
         #[arg(long, value_name = "NODE", conflicts_with = "node")]
         to: Option<NodeName>,
     },
@@ -274,7 +274,7 @@ fn person(view: &ClusterView, paint: Paint) -> String {
                 Some(_) => "no",
                 None => "-",
             };
-            // It receives the whole state before it can follow the log.
+            // A node receives the whole state before it can follow the log.
             let part = peer.and_then(|peer| peer.snapshot).map(|it| {
                 let percent = it.received.saturating_mul(100) / it.total.max(1);
                 format!(", has {percent} % of the state")
@@ -369,7 +369,7 @@ fn warnings(view: &ClusterView) -> Vec<String> {
     spread(view).into_iter().chain(certificate(view)).chain(clients).collect()
 }
 
-/// That the node needs another certificate soon, if it does.
+/// A warning that the node needs another certificate soon, if it does.
 fn certificate(view: &ClusterView) -> Option<String> {
     let certificate = view.certificate.filter(|certificate| certificate.ends_soon)?;
     let left = certificate.until.since(view.at);

@@ -148,7 +148,7 @@ struct SetArgs {
     /// The setting
     #[arg(value_parser = new_name)]
     name: String,
-    /// Its value [default: standard input]
+    /// The setting's value [default: standard input]
     value: Option<String>,
     #[command(flatten)]
     conditions: Conditions,
@@ -392,7 +392,7 @@ fn text(bytes: &[u8]) -> String {
     str::from_utf8(bytes).map_or_else(|_| bytes.escape_ascii().to_string(), str::to_owned)
 }
 
-/// The same on one line, and with escapes for what is not seen.
+/// Like `text`, but on one line, and with escapes for what is not seen.
 fn shown(value: &[u8]) -> String {
     let text = text(value);
     if !text.contains(is_hidden) {

@@ -62,7 +62,7 @@ struct Check {
     name: &'static str,
     /// What was found.
     found: String,
-    /// What it means for elections and what to do, when it is not as it should be.
+    /// What the finding means for elections and what to do, when something is wrong.
     advice: Option<String>,
 }
 

@@ -131,7 +131,7 @@ async fn wait(
         }
     }
     match (vacant, failed) {
-        // That nobody leads here does not say that nobody does there: it depends on where it is.
+        // A vacancy at one place says nothing of the other: it depends on where the election is.
         (Some(_), Some(_)) => now(election, global).await,
         (Some(seen), None) => Ok(seen),
         (None, Some(failure)) => Err(failure),

@@ -156,7 +156,7 @@ fn about(mut unused: Vec<ElectionLine>) -> String {
     format!("no candidate contends for {names} (tenure ls --all; tenure forget removes them)")
 }
 
-/// Whether it is a seat: by these, instances of `tenure run --partitions` see each other.
+/// Whether the election is a seat, by which instances of `tenure run --partitions` see each other.
 fn is_seat(election: &ElectionName) -> bool {
     election.as_str().contains("/seat/") || election.as_str().ends_with("/count")
 }

@@ -189,7 +189,7 @@ impl NodeArgs {
     /// hold; there, whoever is to join is no founder any more.
     pub(crate) fn settle(&mut self, own: &ArgMatches) -> Result<(), clap::Error> {
         if self.id.is_none() && self.data_dir.is_none() {
-            // It also says where the log is.
+            // The id also says where the log is.
             let text = "the following required arguments were not provided:\n  --id <NAME>";
             return Err(clap::Error::raw(ErrorKind::MissingRequiredArgument, text));
         }

@@ -77,7 +77,7 @@ impl Request {
         let begun = Instant::now();
         let interrupted = InterruptNotice { request: &self, output: global.output() };
         let after = self.ask(&asker, &mut watch, patience).await;
-        // It was not.
+        // The command was not interrupted, so the notice must not speak.
         core::mem::forget(interrupted);
         let (after, took) = (after?, begun.elapsed());
         Ok(Succession { election: self.election, before, after, took })

@@ -49,7 +49,7 @@ const CONTACTS: usize = 16;
 /// A process that runs, or has ended and was not looked at yet.
 #[derive(Debug)]
 pub(super) struct Child {
-    /// Its number.
+    /// The number of the process.
     pub(super) pid: u32,
     /// The process itself: its number may be given to another one later, this is not.
     handle: OwnedFd,
@@ -94,7 +94,7 @@ impl Child {
                     let _ = inputs.send(Input::Line(line));
                 }
             }
-            // Its last words come before its end.
+            // The node's last words come before its end.
             let status = child.wait().await.map_or_else(|error| error.to_string(), describe);
             let _ = inputs.send(Input::Exited { name, pid: number, status });
         });

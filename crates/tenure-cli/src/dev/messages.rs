@@ -105,23 +105,23 @@ pub(crate) struct Change {
 /// One node in a status.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct NodeReport {
-    /// Its name.
+    /// The node's name.
     pub(crate) node: NodeName,
-    /// Its process.
+    /// The node's process.
     pub(crate) pid: Option<u32>,
     /// `starting`, `running`, `paused` or `down`.
     pub(crate) state: String,
-    /// Why it is down.
+    /// Why the node is down.
     pub(crate) status: Option<String>,
-    /// Its address.
+    /// The node's address.
     pub(crate) addr: String,
-    /// Its unix socket.
+    /// The node's unix socket.
     pub(crate) socket: Option<String>,
-    /// Its part in the Raft group.
+    /// The node's part in the Raft group.
     pub(crate) role: Option<String>,
-    /// Its view of the election.
+    /// The node's view of the election.
     pub(crate) view: Option<String>,
-    /// The leader it shows.
+    /// The leader that the node shows.
     pub(crate) leader: Option<LeaderTag>,
 }
 

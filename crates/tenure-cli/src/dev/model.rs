@@ -14,13 +14,13 @@ const REMEMBERED: usize = 32;
 /// Where a process stands.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// It was started and has not said anything yet.
+    /// The process was started and has not said anything yet.
     Starting,
-    /// It runs.
+    /// The process runs.
     Running,
-    /// It is stopped with SIGSTOP.
+    /// The process is stopped with SIGSTOP.
     Paused,
-    /// It is not there; how it ended.
+    /// The process is not there; how it ended.
     Down(String),
 }
 
@@ -30,15 +30,15 @@ pub(super) struct NodeState {
     pub(super) name: NodeName,
     pub(super) addr: String,
     pub(super) socket: Option<String>,
-    /// Its number in the cluster.
+    /// The node's number in the cluster.
     pub(super) id: Option<u64>,
     pub(super) pid: Option<u32>,
     pub(super) phase: Phase,
     pub(super) role: Option<RaftRole>,
-    /// Whether it had a vote when it last said what it is. Its death does not change that.
+    /// Whether the node had a vote when it last said what it is. Its death does not change that.
     votes: bool,
     pub(super) term: u64,
-    /// Its own view of the election, and when it had it.
+    /// The node's own view of the election, and when it had that.
     pub(super) belief: Option<(u64, Belief)>,
     /// The end of its own lease by CLOCK_MONOTONIC, in nanoseconds.
     pub(super) lease_until: Option<u64>,
@@ -62,7 +62,7 @@ impl NodeState {
         }
     }
 
-    /// Whether it can say anything at all.
+    /// Whether the node can say anything at all.
     pub(super) fn is_live(&self) -> bool {
         self.phase == Phase::Running
     }

@@ -36,11 +36,11 @@ pub(super) struct Pending {
     pub(super) change: Change,
     /// What has to happen.
     pub(super) waits: Vec<Wait>,
-    /// When it began, by CLOCK_MONOTONIC in nanoseconds.
+    /// When the request began, by `CLOCK_MONOTONIC` in nanoseconds.
     pub(super) begun: u64,
     /// Until when to wait.
     pub(super) until: Instant,
-    /// Whether it is a failure when the time is over.
+    /// Whether the request fails when the time is over.
     pub(super) must: bool,
     /// Where the answer goes.
     pub(super) reply: Option<oneshot::Sender<Answer>>,
@@ -57,7 +57,7 @@ impl Pending {
         Instant::now() >= self.until
     }
 
-    /// Answers; `None` when nobody waits.
+    /// Sends the answer, if somebody waits for it.
     pub(super) fn answer(mut self, model: &Model) {
         let done = self.is_done(model);
         let answer = if done || !self.must {

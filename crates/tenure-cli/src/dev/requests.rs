@@ -193,7 +193,7 @@ impl Supervisor {
         pending.change.pid = None;
         if runs {
             self.model.struck(name, "killed", pending.begun);
-            // What it shows until its end is not the new process's word.
+            // What the old process shows until its end is not the new process's word.
             self.model.doomed(name);
             // Once, however often it is asked for: it would come back after the next kill as well.
             if !self.again.contains(name) {

@@ -68,7 +68,7 @@ pub(super) struct Supervisor {
     pub(super) pending: Vec<Pending>,
     /// Nodes that have not joined yet, in the order of their turns.
     joining: VecDeque<NodeName>,
-    /// Those of them whose process runs.
+    /// The joining nodes whose process runs.
     on_their_way: BTreeSet<NodeName>,
     /// Nodes that are to be started again as soon as their old process is gone.
     pub(super) again: Vec<NodeName>,
@@ -234,7 +234,7 @@ impl Supervisor {
     /// Sends a signal to the process of one node.
     pub(super) fn signal(&self, name: &NodeName, signal: Signal) {
         if let Some(child) = self.children.get(name) {
-            // It may have ended a moment ago; then its end is on its way here.
+            // The process may have ended a moment ago; then its end is on its way here.
             let _ = child.signal(signal);
         }
     }

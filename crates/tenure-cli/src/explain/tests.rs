@@ -68,14 +68,14 @@ fn the_text_is_sound() {
     assert_eq!(all().count(), blocks + elsewhere, "a block cannot be read");
 }
 
-/// Of "leads with token 4" it said that tenure does not say "token".
+/// Regression: of "leads with token 4", `tenure explain` said that tenure does not say "token".
 #[test]
 fn what_stands_in_every_line_is_explained() {
     let everyday = ["election", "candidate", "leader", "token", "lease", "quorum", "voter", "term"];
     all_are_explained("word", everyday);
 }
 
-/// It said that tenure does not say "fence".
+/// Regression: `tenure explain` said that tenure does not say "fence".
 #[test]
 fn what_newcomers_ask_for_is_explained() {
     let asked = "fence, fencing token, split-brain, Leases, failover, idle, --once-per, hand-over, node, \
@@ -117,7 +117,7 @@ fn of_http() -> Vec<String> {
 
 #[test]
 fn every_code_of_an_answer_over_http_is_explained() {
-    // It stands behind a status: `StatusCode::CONFLICT, "duplicate"`.
+    // A code stands behind a status: `StatusCode::CONFLICT, "duplicate"`.
     let code = |rest: &str| {
         let rest = rest.trim_start_matches(|c: char| c.is_ascii_uppercase() || c == '_');
         let word = rest.strip_prefix(',')?.trim_start().strip_prefix('"')?.split('"').next()?;

@@ -26,7 +26,7 @@ pub(crate) enum Refusal {
         presented: Token,
         newest: Token,
     },
-    /// It was cut because a newer token came before it had arrived in full.
+    /// The request was cut because a newer token came before it had arrived in full.
     Overtaken {
         presented: Token,
         newest: Token,
@@ -43,7 +43,7 @@ pub(crate) enum Refusal {
     },
     Unguarded,
     AmbiguousPath,
-    /// It also writes to a path of another election.
+    /// The request also writes to a path of another election.
     OtherPath {
         election: ElectionName,
     },
@@ -119,7 +119,7 @@ impl Refusal {
         }
     }
 
-    /// Whether it is certain that the upstream has done nothing.
+    /// Whether the upstream has certainly done nothing.
     fn is_without_effect(&self) -> bool {
         !matches!(self, Self::BadUpstream { .. } | Self::Silent { .. })
     }

@@ -68,7 +68,7 @@ pub(crate) struct Upload {
 pub(crate) struct Progress {
     /// How many pieces have been passed on.
     pub(crate) pieces: AtomicU64,
-    /// Why it broke off.
+    /// Why the request broke off.
     pub(crate) interrupted: OnceLock<Interruption>,
 }
 

@@ -128,17 +128,17 @@ impl Pass {
         self.gate.ended.notify_waiters();
     }
 
-    /// When it is to be cut, because somebody else leads: with what to say to it.
+    /// Waits until the request is to be cut because somebody else leads; gives the answer to it.
     pub(crate) async fn cut(&self) -> Refusal {
         let newest = self.overtaken().await;
         if !self.gate.passage().is_cut(self.number) {
-            // The upstream has all of it: it can only be waited for.
+            // The upstream has all of the request, which can only be waited for.
             std::future::pending::<()>().await;
         }
         Refusal::Overtaken { presented: self.token, newest }
     }
 
-    /// When the delivery of its answer has to end, because somebody else leads.
+    /// Waits until the delivery of the answer has to end, because somebody else leads.
     pub(crate) async fn drained(&self) {
         self.overtaken().await;
         sleep(self.gate.drain).await;

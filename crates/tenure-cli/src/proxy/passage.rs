@@ -38,7 +38,7 @@ impl Effect {
 /// What becomes of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// It is under way now, under this number.
+    /// The request is under way now, under this number.
     Pass(u64),
     /// A newer token was presented before.
     Stale(Token),
@@ -92,7 +92,7 @@ impl Passage {
         Verdict::Pass(number)
     }
 
-    /// It was sent in full, or answered: in any order, and for good.
+    /// The request was sent in full, or answered: in any order, and for good.
     pub(crate) fn reach(&mut self, number: u64, stage: Stage) {
         if let Some(effect) = self.under_way.get_mut(&number) {
             effect.is_sent |= stage == Stage::Sent;
@@ -100,7 +100,7 @@ impl Passage {
         }
     }
 
-    /// Whether a newer token has come while it could still be cut without an effect.
+    /// Whether a newer token has come while the request could still be cut without an effect.
     pub(crate) fn is_cut(&self, number: u64) -> bool {
         let under_way = self.under_way.get(&number);
         under_way.is_some_and(|it| it.token < self.newest && it.stage() == Stage::Sending)
@@ -172,7 +172,7 @@ mod tests {
         assert!(!passage.is_cut(sending));
         passage.raised(token(2));
         assert!(passage.is_cut(sending) && !passage.is_cut(sent));
-        // It has to be gone before a newer one comes in, patience or not.
+        // The cut request has to be gone before a newer one comes in, patience or not.
         passage.end(sent);
         assert_eq!(passage.ask(token(2), false), Verdict::Wait);
         passage.end(sending);
@@ -180,7 +180,7 @@ mod tests {
         assert_eq!(passage.under_way(), 1);
     }
 
-    /// What still came was carried out beside the newer leader's requests.
+    /// Regression: what still came of a request was carried out beside the newer leader's requests.
     #[test]
     fn an_early_answer_does_not_make_a_request_complete() {
         let mut passage = Passage::new(token(1));

@@ -34,7 +34,7 @@ impl Upstream {
                 false => Ok(Self::Unix(PathBuf::from(path))),
             };
         }
-        // It shows no password that may stand in it.
+        // A `StoreUrl` shows no password that may stand in the text.
         let url = StoreUrl::from(text);
         let wrong = || format!("{url:?} is not http://HOST:PORT or unix:PATH");
         let parts = url.parts().map_err(|_| wrong())?;

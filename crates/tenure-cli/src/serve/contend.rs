@@ -63,7 +63,7 @@ struct Candidate {
 
 /// How one leadership went on.
 enum Sequel {
-    /// It is over, and the campaign goes on.
+    /// The leadership is over, and the campaign goes on.
     Again,
     /// The process stops.
     Stop,

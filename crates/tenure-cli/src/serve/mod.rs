@@ -56,11 +56,11 @@ const LAST_WORDS: Duration = Duration::from_millis(20);
 pub(crate) struct Setup {
     /// The node.
     pub(crate) config: NodeConfig,
-    /// Its own candidates.
+    /// The node's own candidates.
     pub(crate) contest: Contest,
-    /// Where it answers HTTP.
+    /// Where the node answers HTTP.
     pub(crate) web: Bound,
-    /// Its port for clients of etcd.
+    /// The node's port for clients of etcd.
     pub(crate) etcd: EtcdArgs,
 }
 
@@ -96,7 +96,7 @@ pub(crate) async fn run(setup: Setup, output: Output) -> Outcome {
     let alone = matches!(&config.start, Start::Found { peers, .. } if peers.len() == 1);
     let founders = match &config.start {
         Start::Found { peers, .. } => peers.len(),
-        // It may have been told of them at an earlier start, and wait for them still.
+        // The node may have been told of founders at an earlier start, and wait for them still.
         Start::Join { .. } => Peers::remembered(&directory).map_or(0, |it| it.peers.len()),
     };
     let awaited = awaited(&config);

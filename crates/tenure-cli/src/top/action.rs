@@ -21,7 +21,7 @@ impl Action {
         }
     }
 
-    /// The same as a command, to copy.
+    /// The action as a command line, to copy.
     pub(super) fn command(&self) -> String {
         match self {
             Self::HandOver(election, token) => {

@@ -73,7 +73,7 @@ fn frame(seen: &Snapshot, output: Output) -> String {
     let width = output.paint().columns.and_then(|columns| u16::try_from(columns).ok());
     let height = (seen.rows.len() + seen.members() + view::AROUND).min(MOST_LINES);
     let (width, height) = (width.unwrap_or(WIDTH), u16::try_from(height).unwrap_or(u16::MAX));
-    // It draws into memory, which never fails.
+    // This terminal draws into memory, which never fails.
     let Ok(mut terminal) = Terminal::new(TestBackend::new(width, height));
     let (state, look) = (State::default(), Look { colour: false });
     let Ok(_) = terminal.draw(|frame| view::draw(frame, seen, &state, look));
@@ -147,7 +147,7 @@ async fn live<L: Future<Output = Refresh>>(
                     // What was seen last stays, and is said to be old.
                     Err(failure) => seen.trouble = Some(format!("{}: {}", failure.what, failure.why)),
                 }
-                // It may have been closed meanwhile.
+                // The detail may have been closed meanwhile.
                 state.detail = detail.filter(|it| Some(&it.line.election) == state.wanted());
             }
             _ = ticks.tick(), if looking.is_none() => {
@@ -165,7 +165,7 @@ mod tests {
 
     use super::{view::tests::three, *};
 
-    /// They waited for as long as a node said nothing, ctrl-C among them.
+    /// Regression: keys, ctrl-C among them, waited for as long as a node said nothing.
     #[tokio::test]
     async fn keys_are_heard_while_nobody_answers() {
         let (pressed, mut keys) = unbounded_channel();

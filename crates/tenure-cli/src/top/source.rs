@@ -49,7 +49,7 @@ pub(super) struct Mark {
 pub(super) enum Condition {
     /// Candidates wait, and none leads.
     Leaderless,
-    /// Its leader has not renewed in time.
+    /// The leader has not renewed in time.
     Late,
     Paused,
     Unknown,

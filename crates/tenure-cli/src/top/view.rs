@@ -366,7 +366,7 @@ pub(super) mod tests {
         let led = ["billing", "b", "42", "3m", "12s", "renewed", "in", "time", "3"];
         assert_eq!(words(&text, "billing"), led);
         assert_eq!(words(&text, "mailer"), ["mailer", "(no", "leader)", "-", "-", "-", "1"]);
-        // Its store knows neither.
+        // The store of `nightly` knows neither of renewals nor of candidates.
         assert_eq!(words(&text, "nightly"), ["nightly", "host-17", "5", "3m", "12s", "-", "-"]);
         assert!(text.contains("q quit"), "{text}");
     }

@@ -21,7 +21,7 @@ pub(super) struct Pair {
 /// A new CA.
 pub(super) fn found(name: &str, now: WallTime, valid: Duration) -> Result<Pair, Error> {
     let mut params = params(name, now, valid);
-    // It issues certificates of nodes and clients, and no further CAs.
+    // The CA issues certificates of nodes and clients, and no further CAs.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;

@@ -116,7 +116,7 @@ pub(super) async fn restore(args: RestoreArgs, global: &Global, output: Output) 
     let is_beside = lives().await?;
     let question = format!("Begin a new cluster with it, and with {name} as its only voter?");
     let Some(above) = care.take(&remains, &question, output).await? else { return Ok(Exit::No) };
-    // It may have come back since, or have elected its leader.
+    // The old cluster may have come back since, or have elected its leader.
     if is_beside || lives().await? {
         // Told that it was replaced, each node there would end when it is started the next time.
         replaces.clear();
@@ -129,7 +129,7 @@ pub(super) async fn restore(args: RestoreArgs, global: &Global, output: Output) 
     let address = known.as_ref().map(|member| member.address.clone());
     let member = Member {
         name: name.clone(),
-        // It says where it is as soon as it is started.
+        // The node says where it is as soon as it is started.
         address: address.unwrap_or_else(|| String::from("127.0.0.1:7400")),
         role: Role::Voter,
         directory: Some(number),

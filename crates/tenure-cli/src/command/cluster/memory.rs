@@ -122,7 +122,7 @@ impl Memory {
         Ok(Self { path, identity, hard_state, remains })
     }
 
-    /// What it knows, or why it is of no use.
+    /// What the node remembers, or why it is of no use.
     pub(super) fn remains(&self) -> Outcome<&Remains> {
         self.remains.as_ref().ok_or_else(|| {
             Failure::new(
@@ -179,7 +179,7 @@ pub(super) fn open_backup(file: &Path) -> Outcome<Backup> {
 struct Inspection {
     memory: Memory,
     replaces: Vec<ClusterId>,
-    /// When it was written, if it is a backup.
+    /// When the backup was written; none for a data directory.
     written: Option<WallTime>,
 }
 
@@ -193,9 +193,9 @@ impl Inspection {
         let Backup { cluster, node: name, at, state, replaces } = open_backup(&path)?;
         let remains = Remains::of_snapshot(state).map_err(|error| unreadable(&path, &error))?;
         let members = remains.ledger().members();
-        // That of no member stands for one that was removed.
+        // A number that no member has stands for a node that was removed.
         let node = members.find(&name).map_or_else(|| members.next_id(), |(id, _)| id);
-        // The directory, and what its node had voted, are not in it.
+        // A backup holds neither the directory's number nor what its node had voted.
         let identity = Identity { cluster, node, name, directory: 0 };
         let (hard_state, remains) = (HardState::default(), Some(remains));
         let memory = Memory { path, identity, hard_state, remains };
@@ -270,7 +270,7 @@ fn last_token(election: &Election) -> Option<u64> {
     election.tenure().map(|tenure| tenure.token).or_else(past).map(tenure_core::Token::get)
 }
 
-/// What it is and how much it knows, in a few lines.
+/// Which node this is and how much it knows, in a few lines.
 pub(super) fn summary(memory: &Memory) -> String {
     let Memory { path, identity, remains, .. } = memory;
     let head = format!("{} of cluster {}, in {}", identity.name, identity.cluster, path.display());

@@ -37,11 +37,11 @@ struct Node {
 enum Answer {
     /// Nobody answers, or somebody else who has the address by now.
     Nothing,
-    /// It lives.
+    /// The node lives.
     Here(View),
-    /// It lives. Why it does not say what it knows.
+    /// The node lives, and does not say what it knows, for this reason.
     Closed(String),
-    /// It is in a cluster whose place this one was to take.
+    /// The node is in a cluster whose place this one was to take.
     Former(ClusterId),
     /// The cluster was recovered already.
     Replaced(ClusterId),
@@ -211,7 +211,7 @@ async fn ask_at(
     match client.cluster().await {
         Ok(view) if view.node == node.name => Answer::Here(View::of(view)),
         Ok(_) => Answer::Nothing,
-        // It has nobody to ask.
+        // The relay has nobody to ask.
         Err(_) if node.role == Role::Relay => Answer::Nothing,
         Err(error) => Answer::Closed(error.to_string()),
     }

@@ -37,7 +37,7 @@ pub(super) async fn run(
         let now = asker.cluster().await?;
         let votes = find(&now, &node)?.role == Role::Voter;
         if votes && now.members.iter().all(|member| !member.retiring) {
-            // It may have got its vote by itself, or in the stead of another one.
+            // The node may have got its vote by itself, or in the stead of another one.
             if let Some(other) = &instead_of
                 && now.members.iter().any(|it| it.name == *other && it.role == Role::Voter)
             {
@@ -55,7 +55,7 @@ pub(super) async fn run(
         };
         last = asked.err();
         if let Some(failure) = last.take_if(|failure| failure.exit != Exit::Unavailable)
-            // It may have got its vote since it was looked at.
+            // The node may have got its vote since it was looked at.
             && find(&asker.cluster().await?, &node)?.role != Role::Voter
         {
             return Err(failure);

@@ -158,7 +158,7 @@ pub(super) async fn run(args: RecoverArgs, global: &Global, output: Output) -> O
     let name = &memory.identity.name;
     let question = format!("Make {name} the only voter of a new cluster?");
     let Some(above) = care.take(remains, &question, output).await? else { return Ok(Exit::No) };
-    // They may have come back since.
+    // The other nodes may have come back since.
     gone().await?;
 
     let (before, at) = (memory.identity.cluster, clock::wall());
@@ -287,7 +287,7 @@ fn relocate(
 
 fn relocate_itself(directory: &DataDir, path: &Path, now: &str) -> Outcome<()> {
     let listen = match Addresses::remembered(path) {
-        // It listens on another address than it is reached at: behind a translation, say.
+        // The node listens on another address than it is reached at: behind a translation, say.
         Some(known) if known.listen != known.address => known.listen,
         _ => now.to_owned(),
     };

@@ -207,7 +207,7 @@ mod tests {
         assert!(import("http://h", Some("root")).is_err());
     }
 
-    /// It looked for a host called `settings.yaml`.
+    /// Regression: the import looked for a host called `settings.yaml`.
     #[test]
     fn a_file_is_told_from_a_host() {
         let file = tempfile::Builder::new().suffix(".yaml").tempfile().unwrap();

@@ -81,7 +81,7 @@ fn proved_in() -> io::Result<Duration> {
             _ => Ok(begun.elapsed()),
         }
     })();
-    // It is dead, or must be.
+    // The child is dead, or must be.
     let _ = child.kill();
     child.wait()?;
     known

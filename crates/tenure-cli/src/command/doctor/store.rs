@@ -65,7 +65,7 @@ pub(super) async fn sheet(url: &str, election: &str, ttl: Ttl, global: &Global) 
 
 impl Sheet {
     fn of(capabilities: Capabilities, asked: Ttl, answers_in: Duration, worst: Duration) -> Self {
-        // It has connected with this ttl, so the store can keep it.
+        // The elector has connected with this ttl, so the store can keep it.
         let ttl = capabilities.lease(asked).unwrap_or(asked);
         let drift = match capabilities.pads_leases {
             true => Drift::default(),

@@ -8,21 +8,21 @@ use tenure_quorum::{client::is_loopback, storage::Addresses};
 /// The port of a node when nobody says one.
 const PORT: u16 = 7400;
 
-/// What is known of it.
+/// What is known of a node's addresses.
 #[derive(Debug, Default)]
 pub(super) struct Sources {
     /// `--listen`.
     pub(super) listen: Option<String>,
     /// `--advertise`.
     pub(super) advertise: Option<String>,
-    /// Its own entry in `--peers`.
+    /// The node's own entry in `--peers`.
     pub(super) listed: Option<String>,
-    /// Where it was when it last ran.
+    /// Where the node was when it last ran.
     pub(super) before: Option<Addresses>,
 }
 
-/// Where it listens, and how others reach it if that is known to differ. `outward` is the address of this
-/// machine on the way to the nodes that it joins.
+/// Where the node listens, and how others reach it if that is known to differ. `outward` is the
+/// address of this machine on the way to the nodes that it joins.
 pub(super) fn choose(
     given: Sources,
     outward: impl FnOnce() -> Option<IpAddr>,
@@ -105,7 +105,7 @@ mod tests {
         assert_eq!(place(everywhere), is("0.0.0.0:7400", old));
     }
 
-    /// It joined nodes on other machines as 127.0.0.1.
+    /// Regression: a node joined nodes on other machines as 127.0.0.1.
     #[test]
     fn a_node_that_joins_listens_where_the_others_reach_it() {
         assert_eq!(place(Sources::default()), is("10.0.0.9:7400", ""));

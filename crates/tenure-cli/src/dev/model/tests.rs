@@ -85,7 +85,7 @@ fn the_last_words_of_an_earlier_process_do_not_count() {
     assert_eq!(model.node(&name("n3")).unwrap().phase, Phase::Starting);
 }
 
-/// It said "an election is under way" for as long as anybody cared to wait.
+/// Regression: `tenure dev` said "an election is under way" for as long as anybody cared to wait.
 #[test]
 fn no_election_is_promised_that_cannot_come() {
     let unknown = r#""event":"view","election":"demo","view":"unknown","leader":null,"revision":5,"reason":"an election is under way""#;
