@@ -44,12 +44,12 @@ impl<T> ByName<T> {
         self.0.get(name)
     }
 
-    /// The same, to change it.
+    /// What belongs to this election, to change it.
     pub fn get_mut(&mut self, name: &ElectionName) -> Option<&mut T> {
         self.0.get_mut(name)
     }
 
-    /// The same; what is not there yet begins as its default.
+    /// Like [`Self::get_mut`], but what is not there yet begins as its default.
     pub fn get_or_default(&mut self, name: &ElectionName) -> &mut T
     where
         T: Default,
@@ -85,7 +85,7 @@ impl<T> ByName<T> {
         self.0.is_empty()
     }
 
-    /// All of them, in an order that means nothing and is the same on every node.
+    /// All entries, in an order that means nothing and is the same on every node.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&ElectionName, &T)> {
         self.0.iter()
     }
@@ -95,7 +95,7 @@ impl<T> ByName<T> {
         self.0.values_mut()
     }
 
-    /// Those whose name begins with `prefix`, in the order of their names.
+    /// The entries whose name begins with `prefix`, in the order of their names.
     #[must_use]
     pub fn sorted(&self, prefix: &str) -> Vec<(&ElectionName, &T)> {
         let mut found: Vec<_> =
@@ -162,7 +162,7 @@ mod tests {
         assert_eq!(numbers.len(), 500);
         let listed: Vec<_> = numbers.sorted("jobs/00").iter().map(|(_, it)| **it).collect();
         assert_eq!(listed, [0, 1, 2, 3, 4, 5, 6, 8, 9]);
-        // It is written as any map, and reads any.
+        // A `ByName` is written like any map, and reads any map.
         let by_name: BTreeMap<_, _> = numbers.iter().map(|(name, it)| (name, *it)).collect();
         let written = serde_json::to_string(&by_name).expect("text keys");
         let read: ByName<u32> = serde_json::from_str(&written).expect("a map");

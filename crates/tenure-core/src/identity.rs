@@ -54,7 +54,7 @@ impl SessionId {
         Self { process: Incarnation::from_random(number), number: 0 }
     }
 
-    /// Whether it is one without a process.
+    /// Whether this is a session without a known process: see [`Self::lease`].
     #[must_use]
     pub const fn is_lease(self) -> bool {
         self.number == 0

@@ -8,11 +8,11 @@ use crate::{CandidateId, Revision, Token, Value, WallTime, timing::Ttl};
 /// The holder of an election, as observers are told.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leader {
-    /// Under which id it contends.
+    /// The id under which the leader contends.
     pub id: CandidateId,
-    /// What it tells observers about itself.
+    /// What the leader tells observers about itself.
     pub value: Value,
-    /// Its fencing token.
+    /// The tenure's fencing token.
     pub token: Token,
     /// Length of its lease.
     pub ttl: Ttl,

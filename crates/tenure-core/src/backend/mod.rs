@@ -144,7 +144,7 @@ pub struct Hold {
     pub session: SessionId,
     /// The contest.
     pub election: ElectionName,
-    /// Its fencing token.
+    /// The tenure's fencing token.
     pub token: Token,
     /// Length of its lease.
     pub ttl: Ttl,
@@ -190,7 +190,7 @@ impl Slot {
 /// How an election stands in the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Holding {
-    /// Its holder, if there is one.
+    /// The election's holder, if there is one.
     pub holder: Option<(SessionId, Leader)>,
     /// Never goes back, and never below the token of a tenure that is or was held.
     pub revision: Revision,
@@ -202,7 +202,7 @@ pub struct Holding {
 }
 
 impl Holding {
-    /// The token, when this session holds it.
+    /// The token, when this session holds the election.
     #[must_use]
     pub fn token_of(&self, session: SessionId) -> Option<Token> {
         self.holder.as_ref().filter(|(holder, _)| *holder == session).map(|(_, led)| led.token)
@@ -233,7 +233,7 @@ pub enum StoreError {
     /// The store answered that it cannot do this now; nothing was changed.
     #[error("the store refuses: {why}")]
     Refused {
-        /// What it said, why, and what to do about it.
+        /// What the store said, why, and what to do about it.
         why: String,
     },
     /// The store says that this session is over: whatever it held is lost.
@@ -271,7 +271,7 @@ pub enum ConnectError {
         /// What is wrong, and an example of what is right.
         why: String,
     },
-    /// It gives no answer; the same may succeed later.
+    /// The store gives no answer; a later attempt may succeed.
     #[error("{store} gives no answer: {why}")]
     Unavailable {
         /// Which store.
@@ -279,7 +279,7 @@ pub enum ConnectError {
         /// In words.
         why: String,
     },
-    /// It answers, and cannot be used.
+    /// The store answers, but cannot be used.
     #[error("{store} cannot be used: {why}")]
     Unusable {
         /// Which store.

@@ -86,8 +86,8 @@ pub fn saved_text(bytes: &[u8]) -> Option<String> {
     }
 }
 
-/// Whether it is a certificate in DER: a sequence that begins with a sequence. Other things in DER,
-/// such as key stores, begin with a number.
+/// Whether the bytes are a certificate in DER: a sequence that begins with a sequence. Other things
+/// in DER, such as key stores, begin with a number.
 fn is_certificate(bytes: &[u8]) -> bool {
     matches!(bytes, [0x30, 0x82, _, _, 0x30, ..] | [0x30, 0x81, _, 0x30, ..])
 }

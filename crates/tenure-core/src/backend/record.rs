@@ -14,14 +14,14 @@ pub struct Record {
     ttl_ms: Ttl,
     process: u64,
     session: u32,
-    /// When it began to contend, by its own wall clock, in microseconds since 1970; for a store
-    /// that does not keep the time itself.
+    /// When the candidate began to contend, by its own wall clock, in microseconds since 1970; for
+    /// a store that does not keep the time itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     since_us: Option<WallTime>,
 }
 
 impl Record {
-    /// Of this bid; `since` where the store does not say when a record was made.
+    /// The record of this bid; give `since` where the store does not say when a record was made.
     #[must_use]
     pub fn of(bid: &Bid, since: Option<WallTime>) -> Self {
         Self {
@@ -34,7 +34,7 @@ impl Record {
         }
     }
 
-    /// Whether it says the same as this bid, apart from when it began.
+    /// Whether the record says the same as this bid, apart from when the candidacy began.
     #[must_use]
     pub fn is_of(&self, bid: &Bid) -> bool {
         *self == Self::of(bid, self.since_us)

@@ -56,7 +56,7 @@ const SETTINGS: [&str; 42] = [
     "username",
 ];
 
-/// Those that say where in a store elections are kept, and are no secret.
+/// The settings that say where in a store elections are kept, and are no secret.
 const PLACES: [&str; 8] =
     ["cluster", "context", "db", "kubeconfig", "longest", "prefix", "schema", "table"];
 
@@ -249,7 +249,7 @@ impl StoreUrl {
         }
     }
 
-    /// That it can be a URL at all.
+    /// Checks that the text can be a URL at all.
     ///
     /// # Errors
     /// [`ConnectError::Url`] with what is wrong, without its secrets.

@@ -106,11 +106,11 @@ enum State {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Move {
     Wait,
-    /// It was granted after its lease ran out: whether that still holds must be known soon.
+    /// The grant came after the lease ran out: whether it still holds must be known soon.
     AskAtOnce,
-    /// It is out, as the application wished.
+    /// The candidate is out of the contest, as the application wished.
     Leave,
-    /// It is out; the application was told why.
+    /// The candidate is out of the contest; the application was told why.
     Forget,
     Rejoin,
     End(Ending),

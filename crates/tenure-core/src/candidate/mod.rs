@@ -73,28 +73,28 @@ pub enum Action {
 /// What the application is told.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
-    /// It contends and waits; the first in line has position 1.
+    /// The candidate contends and waits; the first in line has position 1.
     Waiting {
         /// The contest.
         election: ElectionName,
         /// Place in the order of succession when it joined.
         position: u32,
     },
-    /// It leads now.
+    /// The candidate leads now.
     Elected {
         /// The contest.
         election: ElectionName,
-        /// Its fencing token.
+        /// The tenure's fencing token.
         token: Token,
     },
-    /// It is asked to hand over: stop the work, then call [`Contender::stopped`].
+    /// The leader is asked to hand over: stop the work, then call [`Contender::stopped`].
     HandoverAsked {
         /// The contest.
         election: ElectionName,
         /// The tenure that is to end.
         token: Token,
     },
-    /// It does not lead any more. If its work still runs it must stop now, and
+    /// The candidate does not lead any more. If its work still runs, that must stop now, and
     /// [`Contender::stopped`] must be called when it has.
     Lost {
         /// The contest.
@@ -104,12 +104,12 @@ pub enum Notice {
         /// Why.
         loss: Loss,
     },
-    /// It left the contest as it wished.
+    /// The candidate left the contest as it wished.
     Left {
         /// The contest.
         election: ElectionName,
     },
-    /// The store refused to let it contend; the shell may try again later.
+    /// The store refused to let the candidate contend; the shell may try again later.
     Refused {
         /// The contest.
         election: ElectionName,
@@ -518,7 +518,8 @@ impl Contender {
         } else if self.lifeline.may_begin(self.process, now) {
             self.open(now);
         } else if let Some(session) = lost.filter(|_| nothing_ran) {
-            // It may have been elected. The next session, which would say so, comes later.
+            // The lost session may have been elected. The next session, which would say that
+            // nothing runs under the lost one, comes later.
             self.close_session(session);
         }
     }

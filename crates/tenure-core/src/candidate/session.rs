@@ -57,11 +57,11 @@ struct Doubt {
 /// For how long the store is asked on when the lease has run out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Patience {
-    /// Until it says that the session is gone.
+    /// Until the store says that the session is gone.
     Endless,
     /// Somebody wants to leave, who would have to wait for the answer.
     Lease,
-    /// It has granted something. Nobody else is elected while it counts with this session.
+    /// The store has granted something, and elects nobody else while it counts on this session.
     Renewal,
     /// Nobody contends any more.
     None,

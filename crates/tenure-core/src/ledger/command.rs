@@ -13,7 +13,7 @@ use crate::{CandidateId, ElectionName, SessionId, Token, Value, WallTime, timing
 /// rank, then arrival.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Standing {
-    /// Whether it may be granted the election at all, for example while its replica lags.
+    /// Whether the candidate may be granted the election at all: not while its replica lags, say.
     pub eligible: bool,
     /// Higher is preferred.
     pub priority: i32,
@@ -31,16 +31,16 @@ impl Default for Standing {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SessionEnd {
-    /// Its process said so, after its work had stopped.
+    /// The session's process closed it, after its work had stopped.
     Closed,
-    /// Its lease ran out.
+    /// The session's lease ran out.
     Expired {
-        /// For how long nothing was heard from it.
+        /// For how long nothing was heard from the session.
         silent: Duration,
     },
-    /// Its process was seen dead by a witness that held its pidfd.
+    /// The session's process was seen dead by somebody who held its pidfd.
     Died {
-        /// When the witness saw it.
+        /// When the death was seen.
         observed: WallTime,
     },
 }
@@ -90,7 +90,7 @@ pub enum Command {
         candidate: CandidateId,
         /// What observers are told about it.
         value: Value,
-        /// Its place in the order of succession.
+        /// The candidate's place in the order of succession.
         standing: Standing,
     },
     /// Stops contending without leading.
@@ -106,7 +106,7 @@ pub enum Command {
         session: SessionId,
         /// The contest.
         election: ElectionName,
-        /// Its new place.
+        /// The candidate's new place.
         standing: Standing,
     },
     /// The leader gives up, its work has stopped, and it no longer contends.
@@ -207,7 +207,7 @@ pub enum Command {
         session: SessionId,
         /// The contest.
         election: ElectionName,
-        /// Its tenure.
+        /// The token of the leader's tenure.
         token: Token,
         /// The new value.
         value: Value,

@@ -10,13 +10,13 @@ use crate::{CandidateId, Leader, Revision, SessionId, Token, Value, WallTime, ti
 /// One contender, waiting or leading.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Candidate {
-    /// Under which name it contends.
+    /// The name under which the candidate contends.
     pub id: CandidateId,
     /// The session that carries it.
     pub session: SessionId,
     /// What observers are told about it.
     pub value: Value,
-    /// Its place in the order of succession.
+    /// The candidate's place in the order of succession.
     pub standing: Standing,
     /// Revision since which it waits; a leader that handed over starts again at the end.
     pub arrived: Revision,
@@ -42,7 +42,7 @@ pub struct Revocation {
 /// The present hold on an election.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenure {
-    /// Its fencing token.
+    /// The tenure's fencing token.
     pub token: Token,
     /// The leader.
     pub candidate: CandidateId,
@@ -50,12 +50,12 @@ pub struct Tenure {
     pub session: SessionId,
     /// Wall time of the grant.
     pub since: WallTime,
-    /// For how long nobody led before it; none when it is the first.
+    /// For how long nobody led before this tenure; none when it is the first.
     pub gap: Option<Duration>,
     /// Whether the leader was asked to hand over.
     pub handover: Option<Handover>,
-    /// Whether it was revoked. The leader must stop; the successor waits until it has, or until
-    /// it can no longer believe in its lease.
+    /// Whether the tenure was revoked. The leader must stop; the successor waits until it has, or
+    /// until the leader can no longer believe in its lease.
     pub revoked: Option<Revocation>,
 }
 
@@ -66,7 +66,7 @@ pub struct Ban {
     pub candidate: CandidateId,
     /// For how long in all; the keeper of the clocks counts it.
     pub length: Duration,
-    /// When it began, for people; none from an older version.
+    /// When the ban began, for people; none from an older version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<WallTime>,
 }

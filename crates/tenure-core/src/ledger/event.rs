@@ -125,7 +125,7 @@ impl EventKind {
         }
     }
 
-    /// Whether it concerns the nodes.
+    /// Whether the event concerns the nodes.
     #[must_use]
     pub fn is_about_members(&self) -> bool {
         matches!(
@@ -141,8 +141,8 @@ impl EventKind {
         )
     }
 
-    /// Whether it changes neither who leads nor what the leader must know. Only clients that record
-    /// every change hear of it, a little later and together with others of its kind.
+    /// Whether the event changes neither who leads nor what the leader must know. Only clients that
+    /// record every change hear of it, a little later and together with others of its kind.
     #[must_use]
     pub fn can_wait(&self) -> bool {
         matches!(

@@ -15,11 +15,11 @@ pub enum EndReason {
     Resigned,
     /// The leader handed over to a candidate.
     Transferred,
-    /// Its lease ran out.
+    /// The leader's lease ran out.
     Expired,
-    /// Its process was seen dead.
+    /// The leader's process was seen dead.
     Died,
-    /// An operator revoked it.
+    /// An operator revoked the tenure.
     Evicted,
     /// The leader closed its session.
     Closed,
@@ -45,15 +45,15 @@ impl EndReason {
 pub struct PastTenure {
     /// The leader.
     pub candidate: CandidateId,
-    /// Its token.
+    /// The tenure's token.
     pub token: Token,
     /// Wall time of the grant.
     pub started: WallTime,
     /// Wall time of the end.
     pub ended: WallTime,
-    /// Why it ended.
+    /// Why the tenure ended.
     pub reason: EndReason,
-    /// For how long nobody led before it; none when it is the first.
+    /// For how long nobody led before this tenure; none when it is the first.
     pub gap: Option<Duration>,
 }
 

@@ -23,11 +23,11 @@ pub enum Role {
 /// One node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its name.
+    /// The node's name.
     pub name: NodeName,
     /// Where the other nodes reach it, `host:port`.
     pub address: String,
-    /// What it is to the quorum.
+    /// What the node is to the quorum.
     pub role: Role,
     /// The data directory it was first heard of with: a node that comes back with another one
     /// has lost its history and must not vote under its old id.
@@ -50,7 +50,7 @@ impl Member {
 /// Where a node says that it is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Location {
-    /// Its zone, if it has one.
+    /// The node's zone, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<Zone>,
     /// Where the other nodes reach it, `host:port`; none where they always did.
@@ -59,7 +59,7 @@ pub struct Location {
 }
 
 impl Location {
-    /// Whether that is where the ledger has it.
+    /// Whether this location is the one that the ledger has for the member.
     #[must_use]
     pub fn is_of(&self, member: &Member) -> bool {
         let same = |address: &String| *address == member.address;
@@ -74,10 +74,10 @@ impl Location {
 pub enum MemberChange {
     /// A new node, which has no vote yet.
     Add {
-        /// Its id, never used before. A [`Role::Relay`] gets the next free one when this one
+        /// The node's id, never used before. A [`Role::Relay`] gets the next free one when this one
         /// is taken by then.
         id: NodeId,
-        /// Its name, not in use.
+        /// The node's name, which must not be in use.
         name: NodeName,
         /// Where the other nodes reach it.
         address: String,

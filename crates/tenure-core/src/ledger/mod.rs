@@ -80,8 +80,8 @@ pub struct Ledger {
     elections: ByName<Election>,
     /// Elections without a candidate, by the revision since which they have none.
     idle: BTreeSet<(Revision, ElectionName)>,
-    /// Those of them that are not forgotten before all others, because a slot of their work was taken:
-    /// found when there was no room any more.
+    /// Idle elections that are forgotten only after all others, because a slot of their work was
+    /// taken. They move here from `idle` when room is needed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     kept: BTreeSet<(Revision, ElectionName)>,
     /// Highest revision of any election that was forgotten, so that no view goes back.

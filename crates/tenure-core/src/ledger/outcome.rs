@@ -10,7 +10,7 @@ use crate::{CandidateId, ElectionName, NodeId, SessionId, Token, Value};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// It holds now, whether this command or an earlier one brought it about.
+    /// What was asked for holds now, whether this command or an earlier one brought it about.
     Done,
     /// The candidate leads with this token.
     Leading {
@@ -36,7 +36,7 @@ pub enum Outcome {
     },
     /// The node is a member under this id.
     Member {
-        /// Its id.
+        /// The node's id.
         id: NodeId,
     },
     /// The transaction was carried out.
@@ -97,7 +97,7 @@ pub enum Refusal {
     Leads {
         /// The election named.
         election: ElectionName,
-        /// Its tenure.
+        /// The token of the leader's tenure.
         token: Token,
     },
     /// A condition on the token did not hold.
@@ -176,7 +176,7 @@ pub enum Refusal {
         /// In words.
         why: String,
     },
-    /// It cannot be done yet: ask again.
+    /// The command cannot be carried out yet: ask again.
     #[error("{why}")]
     Later {
         /// In words.

@@ -36,7 +36,7 @@ impl Session {
         self.ttl
     }
 
-    /// Revision at which it was opened.
+    /// Revision at which the session was opened.
     #[must_use]
     pub fn opened(&self) -> Revision {
         self.opened
@@ -47,7 +47,7 @@ impl Session {
         self.elections.iter()
     }
 
-    /// Whether it leads this one or waits for it.
+    /// Whether the session leads this election or waits for it.
     #[must_use]
     pub fn contends_for(&self, election: &ElectionName) -> bool {
         self.elections.contains(election)

@@ -49,8 +49,8 @@ impl Command {
         match self {
             Self::Member(MemberChange::Raise { version, .. }) => *version,
             Self::Transact(_) | Self::LimitRecords(_) => 2,
-            // Its leadership is a record, and its number may be taken again: an older program knows
-            // neither.
+            // A lease's leadership is a record, and its number may be taken again: an older program
+            // knows neither.
             Self::OpenSession { session, .. } if session.is_lease() => 2,
             _ => Versions::FIRST.least,
         }

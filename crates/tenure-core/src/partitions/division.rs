@@ -17,7 +17,7 @@ pub struct Division {
     own: Value,
     pause: Duration,
     known: CountLeader,
-    /// It takes part; a moment without any leader of the number changes nothing about that.
+    /// This participant takes part; a moment without any leader of the number does not change that.
     joined: bool,
 }
 

@@ -61,7 +61,7 @@ impl Fitness {
         self.tried.remove(&partition);
         let (first, tried) = self.failures.entry(partition).or_insert((now, now));
         if now.since(*tried) >= LASTING {
-            // It has worked in between.
+            // The work has gone well in between, so this failure counts as the first.
             *first = now;
         }
         *tried = retry;
@@ -122,7 +122,7 @@ impl Fitness {
         tenure.filter(|(tenure, _)| tenure.is_none()).map(|(_, since)| *since)
     }
 
-    /// It stands aside from now on.
+    /// This participant stands aside from now on.
     pub(super) fn stand_aside(&mut self, now: Moment) {
         self.until = Some(now + ASIDE);
         self.idle = None;
@@ -143,7 +143,7 @@ impl Fitness {
         self.until.filter(|until| *until > now)
     }
 
-    /// It is needed before its time is over.
+    /// This participant is needed before its time aside is over.
     pub(super) fn come_back(&mut self, now: Moment) {
         self.until = Some(now);
     }

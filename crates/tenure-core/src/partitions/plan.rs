@@ -7,9 +7,10 @@ use crate::CandidateId;
 /// How much of a family a participant takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Appetite {
-    /// Its share is in proportion to this; with 0 it leads nothing and gives away what it leads.
+    /// The participant's share is in proportion to this; with 0 it leads nothing and gives away
+    /// what it leads.
     pub weight: u16,
-    /// It never leads more than this.
+    /// The most partitions that the participant ever leads.
     pub max: Option<u32>,
 }
 

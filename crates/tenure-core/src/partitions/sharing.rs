@@ -88,18 +88,20 @@ impl Sharing {
         }
     }
 
-    /// The same with the tenure in which it is led: how long one lasts says how the work goes.
+    /// Like [`Self::led`], with the leader's token: how long a tenure lasts says how the work goes.
     pub fn shown(&mut self, partition: u32, who: Option<(CandidateId, Token)>, now: Moment) {
         self.fitness.shown(partition, who.as_ref().map(|(_, token)| *token), now);
         self.led(partition, who.map(|(who, _)| who));
     }
 
-    /// Nobody can say at present who leads it. The last word counts, but no work is known to go on.
+    /// Nobody can say at present who leads this partition. The last word counts, but no work is
+    /// known to go on.
     pub fn unseen(&mut self, partition: u32) {
         self.fitness.unseen(partition);
     }
 
-    /// This participant leads it. False when it has left meanwhile: then it must be given back.
+    /// This participant leads the partition. False when the participant has left meanwhile: then
+    /// the partition must be given back.
     pub fn granted(&mut self, partition: u32) -> bool {
         let Some(part) = self.parts.get_mut(at(partition)) else { return false };
         if *part == Part::Contends {
@@ -108,8 +110,8 @@ impl Sharing {
         *part == Part::Leads
     }
 
-    /// This participant leads it no longer, or contends for it no longer. With `retry`, it is not
-    /// contended for again before that moment.
+    /// This participant no longer leads the partition, or no longer contends for it. With `retry`,
+    /// the partition is not contended for again before that moment.
     pub fn ended(&mut self, partition: u32, retry: Option<Moment>) {
         if let Some(part) = self.parts.get_mut(at(partition)) {
             *part = retry.map_or(Part::None, Part::Later);
@@ -117,7 +119,7 @@ impl Sharing {
         }
     }
 
-    /// The same when the work on it has failed: that may be a reason to stand aside.
+    /// Like [`Self::ended`], when the work has failed: that may be a reason to stand aside.
     pub fn failed(&mut self, partition: u32, retry: Moment, now: Moment) {
         if let Some(part) = self.parts.get_mut(at(partition)) {
             *part = Part::Later(retry);

@@ -88,7 +88,7 @@ impl TtlRange {
         FIRST.clamp(self.shortest, self.longest)
     }
 
-    /// The same, and never shorter than this, as far as the upper bound allows.
+    /// This range, but never shorter than `length`, as far as the upper bound allows.
     #[must_use]
     pub fn at_least(self, length: Duration) -> Self {
         let shortest = whole_millis(length).clamp(self.shortest.0, self.longest.0);
@@ -207,7 +207,7 @@ impl Pace {
         self.wanted
     }
 
-    /// It was this long until now, by somebody else's measurements: it gets shorter by own ones only.
+    /// The lease had this length by somebody else's measurements; only own ones shorten it.
     pub fn begin_with(&mut self, length: Duration) {
         self.wanted = self.wanted.max(self.range.step(length));
     }

@@ -119,7 +119,7 @@ fn the_election_that_was_idle_for_longest_is_forgotten() {
     assert!(matches!(campaign(&mut ledger, one, &election("n3")), Outcome::Leading { .. }));
     let candidate = CandidateId::new("c2").unwrap();
     apply(&mut ledger, Command::LiftBan { election: banned.clone(), candidate });
-    // It comes back as a new one, and its revision goes on from there.
+    // The forgotten election comes back as a new one, and its revision does not go back.
     let (_, seen) = ledger.view(&idle);
     assert!(matches!(campaign(&mut ledger, two, &idle), Outcome::Leading { .. }));
     assert!(ledger.election(&banned).is_none());

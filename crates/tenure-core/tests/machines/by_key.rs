@@ -27,7 +27,7 @@ enum Op {
     Enter(Who),
     /// Resigns or withdraws.
     Leave(Who),
-    /// Its session ends.
+    /// The contender's session ends.
     Close(Who),
     /// The leader is evicted, and it is over.
     Evict,
@@ -227,7 +227,7 @@ proptest! {
             let Some(election) = election else { continue };
             let by_key = election.waiting().iter().filter(|candidate| candidate.key.is_some()).count();
             if leader.is_none() && by_key > 0 {
-                // It waits for a record that does not contend, as it would at etcd.
+                // The candidate waits for a record that does not contend, as it would at etcd.
                 let oldest = desk.oldest().expect("its own key is there");
                 prop_assert!(oldest.key.ends_with(b"/plan"), "{:?} after {:?}", oldest, op);
             } else if leader.is_none() && !election.is_paused() {

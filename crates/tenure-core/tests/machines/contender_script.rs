@@ -128,7 +128,7 @@ impl Runner {
         name.map(session).or(present).unwrap_or(SessionId { process: ME, number: 0 })
     }
 
-    /// What it does now, and where it stands when that has changed.
+    /// What the contender does now, and where it stands when that has changed.
     fn outcome(&mut self) -> String {
         let mut text = String::new();
         while let Some(action) = self.contender.poll() {

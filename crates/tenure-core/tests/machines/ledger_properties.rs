@@ -52,7 +52,7 @@ proptest! {
         prop_assert!(run.tokens.is_sorted_by(|a, b| a < b), "tokens: {:?}", run.tokens);
     }
 
-    /// The same commands give the same ledger, also when it went through a snapshot mid-way.
+    /// A replay of the commands gives an equal ledger, also through a snapshot mid-way.
     #[test]
     fn a_replay_gives_an_equal_ledger(ops in ops(80), cut in 0usize..80) {
         let mut run = Run::default();
@@ -103,7 +103,7 @@ proptest! {
         check_state(&run.ledger);
     }
 
-    /// The same command under a fresh id, right after the first, brings about nothing more.
+    /// A command that is repeated at once under a fresh id brings about nothing more.
     #[test]
     fn a_command_brings_about_its_state_once(ops in ops(80)) {
         let mut run = Run::default();

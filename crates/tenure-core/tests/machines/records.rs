@@ -145,7 +145,7 @@ fn state_of(ledger: &Ledger) -> State {
     records.collect()
 }
 
-/// The same state, made of what a follower was told.
+/// Builds the state that `state_of` gives, from the changes that a follower was told.
 fn follow(state: &mut State, changes: Vec<Change>) {
     for Change { key, record, .. } in changes {
         match record {

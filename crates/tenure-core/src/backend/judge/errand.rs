@@ -65,14 +65,14 @@ pub enum Reply<T> {
     Read(Option<Lease<T>>),
     /// The lease as it was made or written.
     Written(Lease<T>),
-    /// Another one came first; nothing was changed.
+    /// Another write came first; nothing was changed.
     Conflict,
 }
 
 /// What came of an errand.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verdict {
-    /// Whether it has changed the lease as was wished.
+    /// Whether the errand has changed the lease as was wished.
     pub written: bool,
     /// How the election stands.
     pub holding: Holding,

@@ -30,7 +30,7 @@ pub struct Lease<T> {
 /// Who holds a lease, by its own word.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Holder {
-    /// It is new, or was released: perhaps in favour of this candidate.
+    /// The lease is new, or was released: perhaps in favour of this candidate.
     Nobody(Option<CandidateId>),
     /// Somebody whose name is lost may believe in it for this long.
     Nameless(Duration),
@@ -41,7 +41,7 @@ pub enum Holder {
 }
 
 impl Holder {
-    /// For how long after its last write it may believe that it leads.
+    /// For how long after its last write the holder may believe that it leads.
     pub(super) fn lasts(&self) -> Duration {
         match self {
             Self::Nobody(_) => Duration::ZERO,
@@ -72,9 +72,9 @@ impl Holder {
 pub enum Edit {
     /// A tenure begins.
     Grant(Bid, Token),
-    /// It gets a new stamp.
+    /// The lease gets a new stamp.
     Renew,
-    /// It ends, perhaps in favour of a candidate.
+    /// The tenure ends, perhaps in favour of a candidate.
     Release(Option<CandidateId>),
     /// This slot is taken.
     Slot(Slot),
@@ -83,7 +83,7 @@ pub enum Edit {
 /// What a new lease takes over from a deleted one, as far as this process knew that.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Estate {
-    /// Its holder may still believe in it for this long: see [`Holder::Nameless`].
+    /// For how long the deleted lease's holder may still believe in it: see [`Holder::Nameless`].
     pub held_for: Option<Duration>,
     /// The highest token that was seen.
     pub token: Token,

@@ -36,15 +36,15 @@ pub struct Judge<T> {
     /// The latest version that was seen, also when it is deleted.
     latest: Option<Lease<T>>,
     is_deleted: bool,
-    /// When that became known.
+    /// When the latest version became known.
     learnt: Moment,
-    /// When its stamp was first seen.
+    /// When the lease's stamp was first seen.
     stamped: Moment,
-    /// From when on its holder does not believe in it.
+    /// From when on the lease's holder does not believe in it.
     held_until: Moment,
-    /// The same for the holder of a lease that was deleted.
+    /// From when on the holder of a deleted lease does not believe in it.
     barred_until: Moment,
-    /// It looked abandoned at first sight, and has not changed since.
+    /// The lease looked abandoned at first sight, and has not changed since.
     is_abandoned: bool,
     /// The latest holder of another elector, the length that it stated, and until when its like
     /// may be waiting.
@@ -126,7 +126,8 @@ impl<T> Judge<T> {
             self.is_abandoned = self.latest.is_none() && lease.looks_abandoned;
             (self.stamped, self.held_until) = (now, now + lease.holder.lasts());
             if let Holder::Stranger(_, leader) = &lease.holder {
-                // Its lease runs out, and then another one of its kind has as long to take it.
+                // The stranger's lease runs out, and then another candidate of its elector has as
+                // long again to take it.
                 let stated = leader.ttl.get();
                 self.stranger = Some((leader.id.clone(), stated, now + stated * 2));
             }

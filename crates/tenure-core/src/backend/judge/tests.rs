@@ -76,7 +76,7 @@ fn what_looks_abandoned_is_shown_as_vacant_and_waited_out_all_the_same() {
     assert_eq!(granted(&contend(judge, Some(old(10)), 1_000)), None);
     let holding = judge.holding(at(1_000));
     assert_eq!((holding.holder, holding.again), (None, Some(Duration::from_secs(10))));
-    // It was only the clocks.
+    // The holder renews: only the wall clocks made the lease look abandoned.
     judge.told(old(11), at(2_000));
     assert!(judge.holding(at(2_000)).holder.is_some());
 }

@@ -38,7 +38,7 @@ pub(super) enum Task {
 
 #[derive(Debug)]
 pub(super) struct Entry {
-    /// Somebody wants to know how it stands, since then.
+    /// Since when somebody wants to know how the election stands.
     pub(super) followed: Option<Moment>,
     pub(super) bid: Option<Bid>,
     /// The campaign that is not answered yet.
@@ -46,11 +46,11 @@ pub(super) struct Entry {
     /// Held by the present session, by the number of the step that confirmed it last.
     pub(super) held: Option<(Token, u64)>,
     pub(super) ending: Option<Ending>,
-    /// A step for it is under way.
+    /// A step for the election is under way.
     pub(super) busy: bool,
-    /// Its acquisition waits for others.
+    /// The election's acquisition waits for its turn, because too many others are under way.
     pub(super) held_up: bool,
-    /// It changed while a step was under way.
+    /// The election changed while a step was under way.
     pub(super) again: bool,
     /// This process has just handed over, and lets others go first until then. With the session that
     /// did, which the store's last word may still name as the holder.
@@ -215,7 +215,7 @@ impl Entry {
         Some(Word { election: election.clone(), sighting, seen })
     }
 
-    /// What they are told when the store was silent for too long.
+    /// What followers are told when the store was silent for too long.
     pub(super) fn unknown(&self, election: &ElectionName, why: &str, now: Moment) -> Word {
         let heard = self.known.as_ref().map(|known| known.heard);
         let sighting = Sighting {

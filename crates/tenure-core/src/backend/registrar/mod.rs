@@ -314,19 +314,19 @@ impl Registrar {
         self.effects.push_back(Effect::Run { number, step });
     }
 
-    /// Asks the store about it now.
+    /// Asks the store about an election now.
     fn look_after(&mut self, election: &ElectionName, now: Moment) {
         self.timers.set(election, Some(now));
         self.tick(now);
     }
 
-    /// The store gave no answer about it.
+    /// Plans another attempt, because the store gave no answer about an election.
     fn ask_later(&mut self, election: &ElectionName, now: Moment) {
         let at = now + self.retry;
         self.timers.set(election, Some(at));
     }
 
-    /// When it is looked after next, now that it is known how it stands.
+    /// Plans the next look at an election, now that it is known how it stands.
     fn settle(&mut self, election: &ElectionName, now: Moment) {
         let poll = self.poll;
         let entry = self.entry(election);

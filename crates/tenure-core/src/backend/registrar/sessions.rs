@@ -23,7 +23,7 @@ use crate::{
 pub(super) struct Closing {
     pub(super) request: Option<RequestId>,
     step: Step,
-    /// It has run out by then.
+    /// By then the session or tenure has run out by itself.
     until: Moment,
     pub(super) next: Moment,
 }

@@ -34,7 +34,7 @@ pub enum Step {
     Open {
         /// The session.
         session: SessionId,
-        /// Its lease.
+        /// The length of the session's lease.
         ttl: Ttl,
     },
     /// [`super::super::Backend::close`], reported with [`Report::Done`].
@@ -55,7 +55,7 @@ pub enum Step {
     Renew {
         /// The session.
         session: SessionId,
-        /// What it holds.
+        /// The tenures that the session holds.
         holds: Vec<Hold>,
     },
     /// [`super::super::Backend::release`], reported with [`Report::Released`].
@@ -72,13 +72,13 @@ pub enum Step {
 /// What came of a step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Report {
-    /// It is done.
+    /// The step was carried out.
     Done,
     /// How the elections stand, in the order asked.
     Stood(Vec<Holding>),
     /// What the session does not hold (any more) of what was to be renewed.
     Lapsed(Vec<ElectionName>),
-    /// Whether it was held with that token.
+    /// Whether the election was held with the token that was to be released.
     Released(bool),
 }
 

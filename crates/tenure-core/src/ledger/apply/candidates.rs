@@ -155,13 +155,13 @@ impl Step<'_> {
         kept.pop_first().map(|(_, oldest)| oldest)
     }
 
-    /// It is not idle any more.
+    /// Notes that an election is not idle any more.
     fn needed(&mut self, idle: &(Revision, ElectionName)) {
         self.ledger.idle.remove(idle);
         self.ledger.kept.remove(idle);
     }
 
-    /// An operator says which one, under the same conditions.
+    /// Forgets the election that an operator names, provided that it is idle.
     pub(super) fn forget(&mut self, name: &ElectionName) -> Answer {
         let idle_since = self.election(name)?.idle_since;
         let since = idle_since.ok_or_else(|| Refusal::InUse { election: name.clone() })?;

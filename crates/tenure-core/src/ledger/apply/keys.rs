@@ -77,13 +77,13 @@ impl Step<'_> {
                 let id = key.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
                 let id = str::from_utf8(id).ok().and_then(|id| CandidateId::new(id).ok());
                 let Some(id) = id else { return };
-                // There are no more of them than records.
+                // There are no more elections by key than there are records.
                 let _ = self.make_room(name);
                 self.ledger.elections.get_or_default(name);
                 self.join(session, name, id, value, Standing::default());
                 self.note_key(name, session, created);
             }
-            // It was evicted, or has resigned by the election's name.
+            // The key's candidate was evicted, or has resigned by the election's name.
             (Some((key, ..)), None) => {
                 self.emit(EventKind::Recorded { changes: 1 });
                 self.ledger.records.delete(key, self.ledger.revision);

@@ -94,7 +94,7 @@ impl<'a> Step<'a> {
     }
 
     fn transact(&mut self, transaction: Transaction) -> Answer {
-        // It may look, in the same step, whether somebody leads already.
+        // The transaction may look, in the same step, whether somebody leads already.
         let contests = transaction.contests(&self.ledger.records);
         contests.iter().for_each(|election| self.show_leader(election));
         let Ledger { records, sessions, elections, revision, .. } = &mut *self.ledger;

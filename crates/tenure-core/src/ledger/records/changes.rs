@@ -15,12 +15,12 @@ pub struct Change {
     pub key: Blob,
     /// The record from then on; none when it was deleted.
     pub record: Option<Record>,
-    /// What it was before.
+    /// The record before the change; none when there was none.
     pub before: Option<Record>,
 }
 
 impl Change {
-    /// How long it is, in bytes.
+    /// How long the change is, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         let length = |record: &Option<Record>| record.as_ref().map_or(0, |it| it.value.len());

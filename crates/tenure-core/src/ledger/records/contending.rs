@@ -21,7 +21,7 @@ pub(super) struct Numerals {
 }
 
 impl Numerals {
-    /// Those of before that version, which are not written into a snapshot.
+    /// Whether these are the numerals of before [`Versions::SIGNED`], which a snapshot omits.
     pub(super) fn are_first(&self) -> bool {
         !self.signed
     }

@@ -61,18 +61,18 @@ pub const MAX_SENT: usize = 4 * MAX_TRANSACTION;
 /// One record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// What it says.
+    /// The record's value.
     pub value: Blob,
-    /// When it was created.
+    /// The revision at which the record was created.
     pub created: Revision,
-    /// When it was last written.
+    /// The revision at which the record was last written.
     pub changed: Revision,
-    /// How often it was written since it was created.
+    /// How often the record was written since it was created.
     pub version: u64,
-    /// The session that it ends with.
+    /// The session that the record ends with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<SessionId>,
-    /// Whether it says who leads an election.
+    /// Whether the record says who leads an election.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub leads: bool,
 }
@@ -212,8 +212,9 @@ impl Records {
         self.changes.since(since, None, usize::MAX).map(|(changed, _)| changed)
     }
 
-    /// The same of these keys, in at most so many bytes. Of a revision that is longer by itself, a
-    /// part is given, and true: the next question, from [`Changed::next`] on, brings more of it.
+    /// Like [`Records::since`], but for these keys, and in at most `most` bytes. Of a revision that
+    /// is longer by itself, a part is given, with `true`: the next question, from [`Changed::next`]
+    /// on, brings more of it.
     ///
     /// # Errors
     /// As [`Records::since`].

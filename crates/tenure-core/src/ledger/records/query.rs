@@ -86,23 +86,23 @@ impl Keys {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SortBy {
-    /// Their keys.
+    /// By key.
     #[default]
     Key,
-    /// How often they were written.
+    /// By how often a record was written.
     Version,
-    /// When they were created.
+    /// By the revision at which a record was created.
     Created,
-    /// When they were last written.
+    /// By the revision at which a record was last written.
     Changed,
-    /// Their values.
+    /// By value.
     Value,
 }
 
 /// What is asked of the records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Query {
-    /// Which are meant.
+    /// The keys of the records that are meant.
     pub keys: Keys,
     /// By what the answer is sorted.
     #[serde(default)]
@@ -143,7 +143,7 @@ impl Query {
         }
     }
 
-    /// What it means among these.
+    /// The answer to the query among these records.
     #[must_use]
     pub fn answer(&self, records: &BTreeMap<Blob, Record>) -> Found {
         let mut found = Found::default();

@@ -57,8 +57,8 @@ impl Transaction {
         self.conditions.len() + within.sum::<usize>()
     }
 
-    /// Whether it may travel from node to node: one that is longer would hold up everything else,
-    /// and is never carried out. To be asked of one that is not too deep.
+    /// Checks that the transaction may travel from node to node: one that is too long would hold up
+    /// everything else, and is never carried out. Call this only on one that is not too deep.
     ///
     /// # Errors
     /// [`RecordRefusal::TooLong`] when all its keys and values have more than [`MAX_SENT`] bytes.
@@ -105,9 +105,9 @@ pub enum Condition {
         /// Which records. One that does not exist is at revision and version 0 and has no session;
         /// nothing holds about its value.
         keys: Keys,
-        /// What it must be compared with.
+        /// What each record is compared with.
         with: Property,
-        /// How the record's own must stand to it.
+        /// How the record's own property must stand to `with`.
         is: Relation,
     },
     /// This tenure of an election still lasts.
@@ -123,15 +123,15 @@ pub enum Condition {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Property {
-    /// How often it was written since it was created.
+    /// How often the record was written since it was created.
     Version(u64),
-    /// When it was created.
+    /// The revision at which the record was created.
     Created(Revision),
-    /// When it was last written.
+    /// The revision at which the record was last written.
     Changed(Revision),
-    /// Its value.
+    /// The record's value.
     Value(Blob),
-    /// The session that it ends with.
+    /// The session that the record ends with.
     Session(Option<SessionId>),
 }
 
@@ -139,13 +139,13 @@ pub enum Property {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Relation {
-    /// It is the same.
+    /// The first is equal to the second.
     Equal,
-    /// It is another.
+    /// The first differs from the second.
     Different,
-    /// It is greater.
+    /// The first is greater than the second.
     Greater,
-    /// It is less.
+    /// The first is less than the second.
     Less,
 }
 
@@ -190,7 +190,7 @@ pub enum Operation {
     Delete {
         /// Which.
         keys: Keys,
-        /// Whether the answer holds what they were.
+        /// Whether the answer holds the deleted records.
         #[serde(default)]
         tell: bool,
     },
@@ -201,13 +201,13 @@ pub enum Operation {
 /// How one record is written.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Put {
-    /// Its key.
+    /// The record's key.
     pub key: Blob,
-    /// Its value; none leaves that as it is, and so requires the record.
+    /// The new value; none leaves the value as it is, and so requires that the record exists.
     pub value: Option<Blob>,
-    /// The session that it ends with from now on.
+    /// The session that the record ends with from now on.
     pub session: Bound,
-    /// Whether the answer holds what it was.
+    /// Whether the answer holds the record as it was before.
     #[serde(default)]
     pub tell: bool,
 }
@@ -216,10 +216,10 @@ pub struct Put {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Bound {
-    /// It stays until it is deleted.
+    /// The record stays until it is deleted.
     #[default]
     Nothing,
-    /// It ends with this session.
+    /// The record ends with this session.
     To(SessionId),
     /// As before, which requires the record.
     AsBefore,
@@ -250,16 +250,16 @@ pub struct Done {
 pub enum StepDone {
     /// This was read.
     Read(Found),
-    /// It was written.
+    /// A record was written.
     Put {
-        /// What it was before, if that was to be told.
+        /// The record as it was before, if the step asked for that.
         before: Option<Entry>,
     },
-    /// They were deleted.
+    /// Records were deleted.
     Deleted {
         /// How many.
         count: u64,
-        /// What they were, if that was to be told.
+        /// The deleted records, if the step asked for them.
         before: Vec<Entry>,
     },
     /// The transaction within did this.
@@ -309,13 +309,13 @@ pub enum RecordRefusal {
     /// A record was to keep something and does not exist.
     #[error("there is no record {key:?}")]
     Absent {
-        /// Its key.
+        /// The key of the missing record.
         key: Blob,
     },
     /// Two steps write one record.
     #[error("the transaction writes {key:?} twice")]
     Twice {
-        /// Its key.
+        /// The key that is written twice.
         key: Blob,
     },
     /// The transaction has too many steps.
@@ -333,10 +333,10 @@ pub enum RecordRefusal {
     /// The record says who leads an election.
     #[error("{key:?} says who leads an election: it ends when the leader resigns")]
     Leads {
-        /// Its key.
+        /// The record's key.
         key: Blob,
     },
-    /// The same request came before, so long ago that nobody knows what became of it.
+    /// This request may have come before, so long ago that nobody knows what became of it.
     #[error(
         "this request was overtaken by later ones of the same process: it may have been carried out long ago"
     )]

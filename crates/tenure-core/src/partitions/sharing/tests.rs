@@ -214,7 +214,7 @@ fn who_cannot_work_loses_its_share_for_a_while() {
         world.spoil(&(0..sick).collect::<Vec<_>>(), &[]);
         world.persist();
         assert!(others_do_it(&world), "{:?}", world.leaders);
-        // It comes back in vain, and does not need as long to find that out.
+        // A sick participant comes back in vain, and does not need as long to find that out.
         world.now = world.now + ASIDE;
         world.settle(&[]);
         world.settle(&[]);
@@ -257,7 +257,8 @@ fn who_stands_aside_is_back_as_soon_as_it_is_needed() {
     assert_eq!(world.leaders, vec![Some(0); at(PARTITIONS)]);
 }
 
-/// It was well again, and nothing was done for the rest of its time.
+/// Regression: the participant that stood aside was well again, and no work was done for the rest
+/// of its time aside.
 #[test]
 fn who_stands_aside_is_back_when_the_work_of_the_others_fails() {
     let mut world = World::of(2);
@@ -305,7 +306,7 @@ fn who_cannot_be_replaced_keeps_its_share() {
     }
 }
 
-/// It may not be ready, or its check fails: nothing that it has started ends.
+/// A participant may not be ready, or its check fails: nothing that it has started ends.
 #[test]
 fn who_contends_in_vain_stands_aside() {
     let start = Moment::from_nanos(1);
@@ -329,7 +330,7 @@ fn who_is_done_for_now_keeps_its_share() {
     assert!(!participant.stands_aside(start + LASTING));
 }
 
-/// It was looked at without a pause from then on.
+/// Regression: a partition whose time for a retry had come was looked at without a pause.
 #[test]
 fn what_another_takes_after_its_end_is_waited_for_no_longer() {
     let mut participant = Sharing::new(id(1), 2, SETTLE);

@@ -82,7 +82,7 @@ impl Process {
         }
     }
 
-    /// Whether it may act as the leader, as far as it knows.
+    /// Whether the process may act as the leader, as far as it knows.
     pub(crate) fn believes(&self, election: &ElectionName, now: u64) -> bool {
         let until = self.contender.validity().map_or(Moment::default(), |(_, until)| until);
         let until = until.max(self.careless_until);
@@ -97,7 +97,7 @@ impl Process {
         }
     }
 
-    /// When it wants to tick next, in true time.
+    /// When the process wants to tick next, in true time.
     pub(crate) fn alarm(&self) -> Option<u64> {
         let next = self.contender.next_deadline()?;
         let expires = self.contender.validity().is_some_and(|(_, until)| until <= next);

@@ -28,11 +28,11 @@ enum Event {
     Renewal { from: usize, life: u64, session: SessionId, renewal: u64 },
     /// Something arrives at a process.
     Heard { at: usize, life: u64, news: News },
-    /// Its application does something.
+    /// A process's application does something.
     Acts { at: usize, life: u64, act: Act },
-    /// Its timer rings.
+    /// A process's timer rings.
     Wakes { at: usize, life: u64 },
-    /// It looks whether a request is still unanswered.
+    /// A process looks whether a request is still unanswered.
     AsksAgain { at: usize, life: u64, number: u64 },
     /// The keeper of the clocks looks.
     StoreTimer,
@@ -177,7 +177,7 @@ impl World {
     fn at_process(&mut self, at: usize, event: Event) -> Result<(), String> {
         let (process, now) = (&mut self.processes[at], self.now);
         if process.paused_until > now {
-            // It lies in the process's buffers; whether it or the timer comes first when the
+            // The event lies in the process's buffers; whether it or the timer comes first when the
             // process goes on is left to chance.
             let until = Duration::from_nanos(process.paused_until - now);
             let order = self.chance.up_to(Duration::from_millis(1));

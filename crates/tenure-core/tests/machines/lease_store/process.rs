@@ -52,7 +52,7 @@ impl Process {
         }
     }
 
-    /// Whether it may act as the leader, as far as it knows.
+    /// Whether the process may act as the leader, as far as it knows.
     pub(super) fn believes(&self, election: &ElectionName, now: u64) -> bool {
         let until = self.contender.validity().map_or(Moment::default(), |(_, until)| until);
         self.contender.phase(election) == Phase::Leading && self.clock.at(now) < until

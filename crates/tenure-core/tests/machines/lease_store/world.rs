@@ -28,7 +28,7 @@ enum Event {
         number: u64,
         step: Step,
     },
-    /// Its answer, or the end of the patience for it.
+    /// The answer to a step arrives, or the patience for it ends.
     Done {
         at: usize,
         life: u64,
