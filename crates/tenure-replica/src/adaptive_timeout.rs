@@ -52,11 +52,11 @@ pub(crate) struct AdaptiveTimeout {
 /// What a node has to do with the quorum leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Part {
-    /// It leads; the shortest time-out that another voter told, if any did.
+    /// The node leads; the shortest time-out that another voter told, if any did.
     Leads(Option<Duration>),
-    /// It follows; the time-out that its leader told, if it did.
+    /// The node follows; the time-out that its leader told, if it did.
     Follows(Option<Duration>),
-    /// Nobody leads, as far as it knows.
+    /// Nobody leads, as far as the node knows.
     Seeks,
 }
 
@@ -253,7 +253,7 @@ mod tests {
             "{:?}",
             adaptive_timeout.timeout()
         );
-        // It was stopped for longer than any time-out: that is no stall to be prepared for.
+        // The node was stopped for longer than any time-out: that is no stall to be prepared for.
         let before = adaptive_timeout.timeout();
         adaptive_timeout.woke_late(2_000 * MS);
         adaptive_timeout.answered(2_000 * MS, at(10_001 * 125));
@@ -273,7 +273,7 @@ mod tests {
         leads.settle(Part::Leads(Some(20 * MS)));
         leads.answered(50 * MS, at(10_000 * 125));
         leads.settle(Part::Leads(Some(20 * MS)));
-        // It asks for a longer time-out, and still serves the shorter one.
+        // The leader asks for a longer time-out, and still serves the shorter one.
         assert!(leads.timeout() >= 200 * MS);
         assert_eq!(leads.heartbeat(), 5 * MS);
         let mut follows = adaptive_timeout();

@@ -28,10 +28,10 @@ struct SessionClock {
     ttl: Ttl,
     deadline: Moment,
     last_heard: Moment,
-    /// Its end was proposed in this term, or is about to be: it is no longer renewed.
+    /// The session's end was proposed in this term, or is about to be: it is no longer renewed.
     ending: bool,
-    /// It led and was evicted. The holder of a lease hears of nothing but renewals, so there are no
-    /// more.
+    /// The session is a lease without a process, and was evicted as a leader. Its holder hears of
+    /// nothing but renewals, so it gets no more of them.
     evicted: bool,
 }
 

@@ -47,7 +47,7 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     encode_for(Versions::FIRST.least, value)
 }
 
-/// The same for readers that speak this version of the cluster, and for no others.
+/// Like [`encode`], for readers that speak this version of the cluster, and for no others.
 #[must_use]
 pub(crate) fn encode_for<T: Serialize>(version: u16, value: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(USUAL_BYTES);

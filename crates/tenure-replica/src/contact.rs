@@ -11,7 +11,7 @@ use tenure_core::{Moment, NodeId, ledger::Members};
 #[derive(Debug, Default)]
 pub(crate) struct Contact {
     heard: BTreeMap<NodeId, Moment>,
-    /// Those whose last connection has ended since.
+    /// The nodes whose last connection has ended since they were heard.
     left: BTreeSet<NodeId>,
     /// When a quorum last stood behind what this node shows, as far as it was told.
     followed: Option<Moment>,
@@ -36,7 +36,7 @@ impl Contact {
         }
     }
 
-    /// Whether it seems to be there, for people who ask.
+    /// Whether a node seems to be there, for people who ask.
     pub(crate) fn hears(&self, id: NodeId, limit: Duration, now: Moment) -> bool {
         self.heard_within(id, limit, now) && !self.left.contains(&id)
     }

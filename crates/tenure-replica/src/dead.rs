@@ -19,9 +19,9 @@ const DEAD_FOR: Duration = Duration::from_secs(60);
 pub(crate) struct Dead {
     /// When the death was observed, and when this node learned of it.
     known: BTreeMap<Incarnation, (WallTime, Moment)>,
-    /// Those of them whose sessions may still be open.
+    /// The dead processes whose sessions may still be open.
     open: BTreeSet<Incarnation>,
-    /// Those that are to be reported at once.
+    /// The dead processes that are to be reported at once.
     fresh: Vec<Incarnation>,
     next_report: Moment,
 }

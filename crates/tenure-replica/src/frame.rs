@@ -23,7 +23,7 @@ pub struct PeerFrame {
     pub from: NodeId,
     /// The receiver. A node that gets a frame for another passes it on, once.
     pub to: NodeId,
-    /// Whether it was passed on already.
+    /// Whether the frame was passed on already.
     #[serde(default)]
     pub relayed: bool,
     /// How long ago the sender last knew itself to lead a quorum, in milliseconds; only the
@@ -106,7 +106,7 @@ pub enum PeerBody {
 /// What a node says of itself while it is connected.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Presence {
-    /// Its zone, if it has one.
+    /// The node's zone, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<Zone>,
     /// Where the other nodes reach it, `host:port`; none where they always did.

@@ -112,11 +112,11 @@ struct KnownRow {
 #[derive(Clone, Debug)]
 struct Peer {
     id: NodeId,
-    /// When it was last heard on the direct link.
+    /// When the voter was last heard on the direct link.
     heard: Option<Moment>,
-    /// When a frame other than a ping last went out on it.
+    /// When a frame other than a ping last went out on that link.
     spoke: Option<Moment>,
-    /// When a ping last went out on it.
+    /// When a ping last went out on that link.
     pinged: Option<Moment>,
     row: Option<KnownRow>,
 }

@@ -33,11 +33,11 @@ impl Proposal {
 pub enum MemberWish {
     /// A new node asks to join.
     Add {
-        /// Its name.
+        /// The node's name.
         name: NodeName,
         /// Where the other nodes reach it.
         address: String,
-        /// Its data directory.
+        /// The node's data directory.
         directory: u64,
         /// Where it is, if it says so.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -49,7 +49,7 @@ pub enum MemberWish {
     /// An operator wants this node to vote. Without a log it is enrolled first, and asked for
     /// again; [`tenure_core::ledger::Refusal::Later`] says that it has not caught up yet.
     Vote {
-        /// Its name.
+        /// The node's name.
         name: NodeName,
         /// The voter that it replaces; without it the quorum leader chooses, if one must give way.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -57,7 +57,7 @@ pub enum MemberWish {
     },
     /// A node is to leave for good.
     Remove {
-        /// Its name.
+        /// The node's name.
         name: NodeName,
     },
     /// A relay is to receive the log.

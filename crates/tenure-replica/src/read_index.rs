@@ -91,13 +91,14 @@ pub(crate) struct Waiter {
     pub(crate) number: u64,
 }
 
-/// When it was asked, for whom, and which sessions it renews; with none, it is about the present.
+/// When a question was asked, for whom, and which sessions it renews; with none, it is about the
+/// present.
 type OpenQuestion = (Moment, Waiter, Vec<SessionId>);
 
 #[derive(Debug)]
 struct Batch {
     began: Moment,
-    /// When it is sent once more, unless it is confirmed, and the pause before the time after.
+    /// When the batch is sent again unless it is confirmed, and the pause that follows then.
     again: (Moment, Duration),
     waiters: Vec<OpenQuestion>,
     /// Set when confirmed: what to apply first, and which sessions are gone.
@@ -278,7 +279,7 @@ impl Questions {
 }
 
 impl Batch {
-    /// Whether it has no answer, and renews sessions, or asks about the present.
+    /// Whether the batch has no answer yet and is of this kind: renewals, or about the present.
     fn waits(&self, renews: bool) -> bool {
         self.confirmed.is_none() && self.renews() == renews
     }

@@ -36,7 +36,7 @@ pub enum RemainsError {
     Unreadable {
         /// Snapshot or entry.
         what: &'static str,
-        /// Its place in the log.
+        /// The place of the snapshot or entry in the log.
         index: u64,
         /// What is wrong with it.
         source: DecodeError,
@@ -97,7 +97,7 @@ impl Remains {
         Ok(())
     }
 
-    /// What it says.
+    /// The ledger as the node knew it.
     #[must_use]
     pub fn ledger(&self) -> &Ledger {
         &self.ledger
@@ -118,7 +118,7 @@ impl Remains {
         Revision::new(self.ledger.revision().get().saturating_add(changes))
     }
 
-    /// The same in one piece, as a backup has it.
+    /// The remains in one piece, as a backup has them.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
         let (index, term) = self.last;

@@ -58,7 +58,7 @@ pub struct Replica {
     /// Changes that may be applied before the shell has carried out what follows from others: they
     /// are told, and the log goes on to other nodes, while the rest is applied.
     room: u64,
-    /// Those of the last applied membership: asked for with every frame.
+    /// The voters of the last applied membership: asked for with every frame.
     voters: Vec<NodeId>,
     mesh: Mesh,
     contact: Contact,

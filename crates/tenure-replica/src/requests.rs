@@ -18,9 +18,9 @@ struct Pending {
     at: WallTime,
     wish: Wish,
     asked: Moment,
-    /// When it is sent once more, if it was sent.
+    /// When the wish is sent once more, if it was sent.
     again: Option<Moment>,
-    /// Pause before the time after.
+    /// The pause between the next sending and the one after it.
     again_after: Duration,
 }
 
@@ -29,9 +29,9 @@ struct Pending {
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
     pending: BTreeMap<RequestId, Pending>,
-    /// Those that wait until others have their outcome, by when they were asked.
+    /// The wishes that wait until others have their outcome, by when they were asked.
     waiting: BTreeSet<(Moment, RequestId)>,
-    /// Those that were sent, by when they are sent again.
+    /// The wishes that were sent, by when they are sent again.
     schedule: BTreeSet<(Moment, RequestId)>,
     /// In the order in which they were asked; some have their outcome by now.
     ages: VecDeque<(Moment, RequestId)>,
@@ -64,7 +64,7 @@ impl Requests {
         now: Moment,
     ) -> bool {
         if let Some(pending) = self.pending.get_mut(&request) {
-            // It is on its way.
+            // The wish is on its way already.
             pending.waiters.push(waiter);
             return true;
         }
@@ -95,7 +95,7 @@ impl Requests {
         if self.sent.0 >= AT_ONCE {
             return None;
         }
-        // It is in one of the two.
+        // The wish is in one of the two sets.
         self.waiting.remove(&next);
         self.schedule.remove(&next);
         let pending = self.pending.get_mut(&request)?;

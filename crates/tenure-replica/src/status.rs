@@ -79,9 +79,9 @@ pub struct PeerStatus {
 pub struct Status {
     /// This node.
     pub id: NodeId,
-    /// Its part in the Raft group.
+    /// The node's part in the Raft group.
     pub role: RaftRole,
-    /// Its term.
+    /// The node's term.
     pub term: u64,
     /// The quorum leader, as far as it knows.
     pub leader: Option<NodeId>,

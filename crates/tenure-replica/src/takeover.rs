@@ -179,7 +179,7 @@ impl Takeover {
         })
     }
 
-    /// Whether it is this leader's loss that is being dealt with.
+    /// Whether the takeover under way deals with the loss of this leader.
     pub(crate) fn is_about(&self, leader: NodeId) -> bool {
         self.running.as_ref().is_some_and(|running| running.lost == leader)
     }

@@ -90,7 +90,7 @@ struct Incoming {
     from: NodeId,
     id: SnapshotId,
     data: Vec<u8>,
-    /// It is complete, and being decoded.
+    /// The snapshot's length in bytes, once it is complete and being decoded.
     complete: Option<u64>,
 }
 

@@ -115,7 +115,7 @@ impl Consensus {
         match raft.state {
             // The library lets a removed leader go on, and panics at its next commit.
             StateRole::Leader if !raft.promotable() => self.hand_over(),
-            // Its campaign counted other votes; a lone voter starts over, see `may_campaign`.
+            // The campaign counted other votes; a lone voter starts over, see `may_campaign`.
             StateRole::Candidate | StateRole::PreCandidate if alone || !raft.promotable() => {
                 raft.become_follower(raft.term, ::raft::INVALID_ID);
             }

@@ -87,7 +87,7 @@ fn is_false(flag: &bool) -> bool {
 }
 
 impl RaftMessage {
-    /// What it is, in a word or two, for people.
+    /// What the message is, in a word or two, for people.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self.kind {
@@ -106,7 +106,7 @@ impl RaftMessage {
         }
     }
 
-    /// Whether it only keeps the leader's place, in either direction.
+    /// Whether the message only keeps the leader's place, in either direction.
     pub(crate) fn is_heartbeat(&self) -> bool {
         matches!(self.kind, MessageKind::Heartbeat | MessageKind::HeartbeatResponse)
     }

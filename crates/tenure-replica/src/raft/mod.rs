@@ -127,7 +127,7 @@ pub(crate) struct PeerProgress {
     pub(crate) matched: u64,
     /// Heard from since the leader last checked its quorum, which is every `election_ticks`.
     pub(crate) recent_active: bool,
-    /// It is being sent a snapshot.
+    /// The member is being sent a snapshot.
     pub(crate) snapshotting: bool,
 }
 

@@ -56,7 +56,7 @@ impl Store {
         }
         let base = match entries.first() {
             Some(first) if first.index <= at.0 => {
-                // Its own term is known, that of the entry before it is not.
+                // The first entry's term is known, that of the entry before it is not.
                 let first = entries.remove(0);
                 (first.index, first.term)
             }

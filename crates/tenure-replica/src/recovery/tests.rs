@@ -128,7 +128,7 @@ proptest! {
             membership: Membership { voters: vec![node(1), node(2), node(3)], learners: Vec::new() },
             data: codec::encode(&ledgers[cut]).into(),
         };
-        // Its log reaches back behind the snapshot, as it does on a disk.
+        // The node's log reaches back behind the snapshot, as it does on a disk.
         let kept = entries[cut.saturating_sub(3)..known].to_vec();
         let hard_state = HardState { term: 20, vote: Some(node(1)), commit: snapshot.index };
         let restored = Restored { hard_state, snapshot: Some(snapshot), entries: kept };

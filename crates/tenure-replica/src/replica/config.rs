@@ -54,8 +54,8 @@ pub struct Config {
     /// A voter that was silent for this long is replaced, when a healthy node is there to take
     /// its place: the other one votes first. Default: never.
     pub replace_after: Option<Duration>,
-    /// It votes, and leads only while no other voter can: the first that can has the lead from it
-    /// at once.
+    /// Whether this node is a witness: it votes, and leads only while no other voter can. The first
+    /// that can takes the lead from it at once.
     pub witness: bool,
     /// Where this node is, as far as it says so.
     pub location: Location,

@@ -47,7 +47,7 @@ impl Endings {
         self.again_at
     }
 
-    /// Those that may enter the log now, and how many elections they concern.
+    /// The endings that may enter the log now, and how many elections they concern.
     fn take(&mut self, applied: u64, limit: u64, ledger: &Ledger) -> (Vec<Command>, u64) {
         while let Some(&(at, elections)) = self.under_way.front()
             && at <= applied

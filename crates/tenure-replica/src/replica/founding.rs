@@ -19,9 +19,9 @@ use super::{Now, Output, Replica};
 /// What a founder says of the beginning.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Founder {
-    /// It is new.
+    /// The founder is new.
     New {
-        /// Its data directory.
+        /// The founder's data directory.
         directory: u64,
     },
     /// To a node that says it is new: the cluster was founded.
@@ -45,7 +45,7 @@ pub(super) struct Founders {
 }
 
 impl Founders {
-    /// They have found each other before, or are not to be asked.
+    /// For founders that have found each other before, or are not to be asked.
     pub(super) fn known(directories: BTreeMap<NodeId, u64>) -> Self {
         Self { directories, ..Self::default() }
     }
@@ -130,7 +130,7 @@ impl Replica {
     fn begin_founded(&mut self, directories: BTreeMap<NodeId, u64>, now: Now) {
         self.founders = Founders::known(directories.clone());
         self.outputs.push_back(Output::Founded(directories));
-        // Its clock begins now.
+        // The replica's ticks begin now.
         self.next_tick = now.moment + self.tick();
     }
 

@@ -32,7 +32,7 @@ impl Replica {
         let waits = match to {
             _ if now >= until => false,
             _ if self.leading.is_some() => self.ask_heir(to, now),
-            // Its vote may be needed.
+            // This node's vote may be needed until a new leader is known.
             Some(_) => self.leader().is_none(),
             None => false,
         };

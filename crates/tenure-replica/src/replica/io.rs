@@ -33,7 +33,7 @@ pub enum Input {
     Peer {
         /// The node at the other end of the connection.
         link: NodeId,
-        /// What it sent, perhaps for another node.
+        /// What that node sent, perhaps for another node.
         frame: PeerFrame,
     },
     /// A connection with this node exists.

@@ -23,7 +23,7 @@ pub(super) struct MemberRequest {
     request: Option<RequestId>,
     at: WallTime,
     wish: MemberWish,
-    /// When it came.
+    /// When the request came.
     since: Moment,
     /// When the node was last removed whose name the newcomer has.
     makes_room: Option<Moment>,
@@ -321,8 +321,8 @@ impl Replica {
         let MemberRequest { from, request: id, at, ref wish, since, .. } = request;
         let members = self.ledger.members();
         if let Some(Outcome::Member { id: node }) = id.and_then(|id| self.ledger.answered(id)) {
-            // It was carried out, and the node that asks has not applied that. In the log once more
-            // it is answered as it was then; the name may belong to another node by now.
+            // The request was carried out, and the node that asks has not applied that. In the log
+            // once more it is answered as it was then; the name may belong to another node by now.
             let zone = members.get(node).and_then(|member| member.zone.clone());
             let as_it_is = Location { zone, address: None };
             let change = MemberChange::Locate { id: node, at: as_it_is };
@@ -332,7 +332,7 @@ impl Replica {
         let change = match wish.clone() {
             MemberWish::Add { name, address, directory, zone, speaks } => match members.find(&name)
             {
-                // The same node asks again because the answer was lost.
+                // A known node asks again because the answer was lost.
                 Some((known, member)) if member.directory == Some(directory) => {
                     Ok(MemberChange::Seen { id: known, directory })
                 }

@@ -139,7 +139,7 @@ impl Replica {
             self.note_role(now);
         }
         if self.config.witness {
-            // It votes at once, and asks for votes only when the election timeout is over.
+            // A witness votes at once, and asks for votes only when the election timeout is over.
             self.takeover.end();
         }
     }

@@ -450,7 +450,7 @@ fn a_new_leader_ends_no_lease_before_it_knows_its_length() {
     let ttl = |replica: &Replica| replica.ledger().session(session).map(|session| session.ttl());
     assert_eq!(ttl(&replica), Some(long));
 
-    // What it writes first after the restart, its own first entry with it, takes long.
+    // The replica's first writes after the restart, its own first entry among them, take long.
     let mut replica = start(&disk, moment);
     let slow = lead_behind_a_slow_disk(&mut replica, &mut moment);
     let leader = replica.status(moment).leader;

@@ -39,7 +39,7 @@ pub(super) struct Voting {
     uneven: Option<Moment>,
     /// Votes moved.
     moves: u32,
-    /// When it last tried to hand the lead over.
+    /// When this node last tried to hand the lead over.
     gave_way: Option<Moment>,
     /// When all members were last looked at; none when one of them has changed since.
     looked: Option<Moment>,
@@ -413,7 +413,7 @@ impl Replica {
         let behind = self.consensus.committed().saturating_sub(CAUGHT_UP);
         let has_caught_up =
             |id| self.consensus.matched(id).is_some_and(|at| at > 0 && at >= behind);
-        // One that was enrolled lately has not been heard yet.
+        // A node that was enrolled lately has not been heard yet.
         let lately =
             |id| enrolled.is_some_and(|(last, at)| last == id && now.moment.since(at) < ENROLMENT);
         let learner = |id| match self.is_live(id, now) {

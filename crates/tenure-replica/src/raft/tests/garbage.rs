@@ -106,7 +106,7 @@ prop_compose! {
 #[derive(Clone, Debug)]
 enum Op {
     Message(RaftMessage),
-    /// The same, but of the node's own term: that is what a leader listens to.
+    /// A message of the node's own term: that is what a leader listens to.
     Timely(RaftMessage),
     /// Node 2 votes for this one.
     Elect,

@@ -54,7 +54,7 @@ fn most_founders_that_lost_their_disks_do_not_found_a_second_cluster() {
     }
     cluster.run(5000);
     assert_eq!(cluster.leader(), None);
-    // It remembers, and tells them.
+    // The third node remembers the founding, and tells the other two.
     cluster.may_stop = true;
     cluster.replicas.insert(id(3), third);
     cluster.run(5000);
@@ -67,7 +67,7 @@ fn most_founders_that_lost_their_disks_do_not_found_a_second_cluster() {
 #[test]
 fn a_founder_that_has_decided_nothing_is_let_in_late() {
     let mut cluster = Cluster::empty(MS * 50, founders_ask);
-    // Its answer to the others is the last that it hears of them.
+    // Node 3 answers the others, and then hears no more of them.
     for (number, directory) in [(1, 11), (2, 12), (3, 13)] {
         cluster.found(number, directory);
     }
@@ -81,7 +81,7 @@ fn a_founder_that_has_decided_nothing_is_let_in_late() {
     assert!(cluster.leader().is_some() && revision(3) == revision(1));
 }
 
-/// It may have been a node of a cluster until its disk was lost: the others call it then.
+/// A lone founder may have been a node of a cluster until its disk was lost: then the others call.
 #[test]
 fn a_founder_without_others_listens_before_it_decides_anything() {
     let listens =

@@ -24,8 +24,8 @@ fn hand_over(cluster: &mut Cluster, number: u64) {
     cluster.deliver();
 }
 
-/// The same; the leader has told its heir, and nothing arrives at anybody else any more, though
-/// connections stay.
+/// Like [`five`], but the leader has told its heir, and nothing arrives at anybody else any more,
+/// though connections stay.
 fn five_and_an_unanswered_word() -> (Cluster, u64) {
     let (mut cluster, first) = five();
     cluster.deaf.extend((1..=5).filter(|number| *number != first).map(id));

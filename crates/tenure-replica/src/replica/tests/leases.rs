@@ -110,8 +110,9 @@ fn a_renewal_does_not_wait_until_everything_that_a_dead_process_led_has_changed_
     assert_eq!(open(&replica), 0);
 }
 
-/// Its end waited behind those of a dead process. When the log took none, since the quorum was being handed over, the
-/// session counted as open again: it was told of a renewal that had come while it did not, and ended before that ran out.
+/// Regression: a session's end waited behind those of a dead process. When the log took none, since
+/// the quorum was being handed over, the session counted as open again: a renewal that had come
+/// while it was ending was acknowledged, and the session ended before that renewal ran out.
 #[test]
 fn a_session_whose_end_waits_is_not_renewed_while_the_quorum_is_handed_over() {
     let settings = |_, config| Config { voters: 3, changes_at_once: 1, ..config };
@@ -157,7 +158,8 @@ fn a_session_whose_end_waits_is_not_renewed_while_the_quorum_is_handed_over() {
     assert_eq!(open.collect::<Vec<_>>(), [0, 0, 0]);
 }
 
-/// A lost host was replaced later if it had led the quorum, by the time that the election took.
+/// Regression: a lost host was replaced later if it had led the quorum, by the time that the
+/// election took.
 #[test]
 fn no_lease_lasts_longer_because_the_quorum_has_lost_its_leader() {
     let settings = |_, config| Config { voters: 3, ..config };
@@ -168,7 +170,7 @@ fn no_lease_lasts_longer_because_the_quorum_has_lost_its_leader() {
     let ttl = Ttl::try_from(4000).expect("a ttl in range");
     cluster.wish(leader, Wish::Command(Command::OpenSession { session, ttl, supersedes: None }));
     cluster.run(100);
-    // It hears nobody, and gives up leading after a while.
+    // The quorum leader hears nobody, and gives up leading after a while.
     cluster.deaf.insert(id(leader));
     while cluster.leads(leader) {
         cluster.run(1);

@@ -42,7 +42,7 @@ fn the_deepest_transaction_is_read_wherever_it_goes_and_a_deeper_one_goes_nowher
     assert_eq!(outcome(&mut cluster, 2, wish(deeper)), refused);
 }
 
-/// It went into the log, however long it was, and every node refused it then.
+/// Regression: a transaction went into the log however long it was, and every node refused it then.
 #[test]
 fn a_transaction_that_is_far_too_long_is_refused_where_it_is_asked_for() {
     let mut cluster = Cluster::new(2, MS * 50);

@@ -111,7 +111,8 @@ fn a_voter_that_was_replaced_comes_back_and_may_vote_again() {
     assert_eq!(voters(&cluster), [1, 3, 4]);
 }
 
-/// Its name was taken, until somebody removed what it had been.
+/// Regression: the name of a node that had lost its data was taken until somebody removed the
+/// member that it had been.
 #[test]
 fn a_node_that_lost_its_data_takes_its_own_place_and_nobody_elses() {
     let mut cluster = three();

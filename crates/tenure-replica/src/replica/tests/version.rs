@@ -49,7 +49,7 @@ fn the_version_waits_for_every_node_and_is_never_given_up() {
     // Without the older node, what holds the version back is a member that nobody has heard.
     let old = Wish::Member(MemberWish::Remove { name: name(1) });
     assert_eq!(outcome(&mut cluster, 2, old), Outcome::Member { id: id(1) });
-    // Its shell hears of that when the others refuse it.
+    // The removed node's shell hears of the removal when the others refuse it.
     cluster.replicas.remove(&id(1));
     cluster.run(10_000);
     assert_eq!(versions(&cluster), [1, 1]);
@@ -140,7 +140,7 @@ fn a_node_that_is_behind_does_not_say_that_the_version_is_too_low() {
 #[test]
 fn only_the_present_quorum_leader_declines_a_wish() {
     let mut cluster = Cluster::new(3, MS * 50);
-    // It hears no other answer.
+    // Node 2 hears no answer but those that the test gives it.
     cluster.deaf.insert(id(2));
     let request = RequestId { process: Incarnation::from_random(98), number: 1 };
     let wish = Wish::Member(MemberWish::Remove { name: name(9) });

@@ -18,7 +18,7 @@ fn leader(cluster: &Cluster) -> Option<u64> {
 
 #[test]
 fn a_witness_gives_the_lead_away_and_votes_for_whoever_is_left() {
-    // It founded the cluster, and led it alone.
+    // The witness founded the cluster, and led it alone.
     let mut cluster = two_and_a_witness();
     let first = leader(&cluster).expect("a leader");
     assert_ne!(first, WITNESS);
@@ -28,7 +28,8 @@ fn a_witness_gives_the_lead_away_and_votes_for_whoever_is_left() {
     assert!(![first, WITNESS].contains(&second));
 }
 
-/// It believed in the lost leader for an election timeout, and answered nobody until then.
+/// Regression: a witness believed in the lost leader for an election timeout, and answered nobody
+/// until then.
 #[test]
 fn a_witness_votes_as_soon_as_it_sees_the_connection_break() {
     let mut cluster = two_and_a_witness();

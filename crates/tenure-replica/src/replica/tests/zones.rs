@@ -75,7 +75,7 @@ fn the_quorums_leader_hands_over_before_it_makes_room() {
     cluster.run(1000);
     assert_eq!(voters(&cluster), [2, 3, 4]);
     assert!(!cluster.leads(1));
-    // It has the log, and may take its place again.
+    // Node 1 has the log, and may take its place again.
     cluster.change(MemberWish::Vote { name: name(1), instead_of: None });
     cluster.run(1000);
     assert_eq!(voters(&cluster).len(), 3);
