@@ -1,4 +1,4 @@
-//! The same without `async`: `cargo run -p tenure --example blocking [URL] [STEPS]`.
+//! Leading without `async`: `cargo run -p tenure --example blocking [URL] [STEPS]`.
 #![allow(clippy::print_stdout)] // what it says is what it is for
 
 use std::{thread::sleep, time::Duration};

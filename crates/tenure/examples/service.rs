@@ -29,7 +29,7 @@ impl Role {
         // Dropped where it waits when leadership is lost.
         match lead.protect(write(lead.token())).await {
             Ok(written) => ("200 OK", written),
-            // It had begun: that is not a no.
+            // The write had begun, so it may have taken effect: the answer is not a no.
             Err(lost) => ("500 Internal Server Error", format!("it may be written or not: {lost}")),
         }
     }
@@ -62,7 +62,7 @@ async fn main() -> Result<(), Box<dyn error::Error>> {
     let elector = Elector::connect(&url).await?;
     let observer = Arc::new(elector.observe(ELECTION).await?);
     let candidate = elector.candidate(ELECTION, &name).value(&address);
-    // It leads for as long as this work lasts.
+    // The process leads for as long as this work lasts.
     let contend =
         candidate.run_until(tenure::shutdown_signal(), |_| future::pending::<Result<(), Error>>());
     tokio::select! {

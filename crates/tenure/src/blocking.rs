@@ -1,5 +1,5 @@
-//! The same for threads: every call waits where the asynchronous face has an `.await`, and has the
-//! same name.
+//! The library for threads: every call waits where the asynchronous face has an `.await`, and has
+//! the same name.
 //!
 //! ```
 //! # let url = "mem://blocking";
@@ -127,7 +127,7 @@ impl Elector {
 pub struct Election(crate::Election);
 
 impl Election {
-    /// Its name, as it was given.
+    /// The election's name, as it was given.
     #[must_use]
     pub fn name(&self) -> &str {
         self.0.name()
@@ -268,7 +268,7 @@ impl Campaign {
         wait(self.0.elected())
     }
 
-    /// The same, for at most that long; none when somebody else led all the time.
+    /// Like [`Self::elected`], but waits at most `limit`; none when somebody else led all the time.
     ///
     /// # Errors
     /// As [`crate::Campaign::elected`].

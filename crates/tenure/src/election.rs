@@ -25,7 +25,7 @@ impl Election {
         Self { elector, name }
     }
 
-    /// Its name, as it was given.
+    /// The election's name, as it was given.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name

@@ -80,7 +80,7 @@ pub enum Error {
     /// Leadership was lost while its work ran.
     #[error(transparent)]
     Lost(#[from] Lost),
-    /// It is not known whether a slot is recorded. Leases last until their own deadline.
+    /// Whether the slot is recorded is not known. Leases last until their own deadline.
     #[error("the store did not confirm the slot's record: {0}")]
     Slot(StoreError),
     /// The store does not say which elections there are. Nothing was changed.

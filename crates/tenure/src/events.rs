@@ -59,7 +59,7 @@ pub enum EventKind {
         /// The name of the error's type.
         of_type: &'static str,
     },
-    /// The same elector has begun another campaign for this election, which ends this one. `WARN`.
+    /// The elector has begun another campaign for this election, which ends this one. `WARN`.
     Replaced {
         /// The id of the later campaign.
         by: CandidateId,

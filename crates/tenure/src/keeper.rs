@@ -75,7 +75,7 @@ struct Keeper {
     silence: Silence,
     /// The first campaign goes on with this tenure, and numbers its requests by this chance.
     resumes: Option<(Ticket, u64)>,
-    /// Those that wait until there is nothing left to do.
+    /// Callers that wait until the keeper has nothing left to do.
     settling: Vec<oneshot::Sender<()>>,
     closed: bool,
 }
@@ -296,7 +296,7 @@ impl Keeper {
 
     fn end_tenure(&mut self, election: &ElectionName, token: Token, to: Option<CandidateId>) {
         match self.contests.stopped(election, token, to.as_ref()) {
-            // Its work may still hang: another grant would keep everybody else out again.
+            // The stalled work may still hang: another grant would keep everybody else out again.
             Some(State { is_stalled: true, .. }) => self.contender.resign(election, None),
             Some(State { hold: Hold::Leading, .. }) => self.contender.resign(election, to),
             Some(State { hold: Hold::Asked | Hold::Lost(..), .. }) => {

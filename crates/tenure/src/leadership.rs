@@ -44,7 +44,7 @@ pub struct Lost {
 pub enum Taken {
     /// This leader's: it has the work to do.
     Ours,
-    /// The same slot, or a later one, was taken by this tenure.
+    /// This slot, or a later one, was taken before: the record says which, and by which tenure.
     Before(Slot),
 }
 

@@ -82,7 +82,7 @@ impl Source {
         }
     }
 
-    /// The same without waiting, also for a task that has used up its turn.
+    /// Like [`Self::next`], but without waiting, also for a task that has used up its turn.
     fn next_now(&mut self) -> Poll<Option<Sighting>> {
         pin!(unconstrained(self.next())).poll(&mut Context::from_waker(Waker::noop()))
     }
@@ -155,7 +155,7 @@ impl Observer {
         reader.latest.clone().unwrap_or_else(|| reader.unknown("the store has not answered yet"))
     }
 
-    /// The same as a stream; it ends when the elector was closed.
+    /// The sightings of [`Observer::changed`] as a stream; it ends when the elector was closed.
     #[must_use]
     pub fn into_stream(self) -> Sightings {
         Sightings(Some(Box::pin(next(self))))

@@ -18,7 +18,7 @@ const AGAIN: Duration = Duration::from_millis(100);
 /// What a setting says.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting {
-    /// Its value; none when there is no such setting.
+    /// The setting's value; none when there is no such setting.
     pub value: Option<Vec<u8>>,
     /// The change that it is of. A later one never has a lower number.
     pub revision: Revision,

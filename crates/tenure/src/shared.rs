@@ -117,7 +117,7 @@ impl Validity {
         self.ttl.subscribe()
     }
 
-    /// Those from now on.
+    /// How long each renewal takes, from now on.
     pub(crate) fn renewals(&self) -> watch::Receiver<Duration> {
         let mut renewals = self.renewals.clone();
         renewals.mark_unchanged();

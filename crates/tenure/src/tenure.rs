@@ -24,11 +24,11 @@ pub(crate) enum Hold {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct State {
     pub(crate) hold: Hold,
-    /// Its `Leadership` is gone.
+    /// The tenure's `Leadership` is gone.
     pub(crate) is_given_up: bool,
     /// The application itself wants the work to end.
     is_told_to_stop: bool,
-    /// The keeper has ended it, since the work gave no sign of life.
+    /// The keeper has ended the tenure, since the work gave no sign of life.
     pub(crate) is_stalled: bool,
 }
 

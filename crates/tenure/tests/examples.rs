@@ -70,7 +70,7 @@ impl Endless {
 
 impl Drop for Endless {
     fn drop(&mut self) {
-        // It has ended, unless the test has failed.
+        // The child has ended already, unless the test has failed.
         let _ = self.child.kill();
     }
 }
@@ -86,7 +86,7 @@ fn a_scheduler_that_is_told_to_end_leaves_in_good_order() {
     }
 }
 
-/// Its grace is ten minutes: it would wait them out if the work did not hear of the signal.
+/// The scheduler's grace is ten minutes, which would pass if the work did not hear of the signal.
 #[test]
 fn a_scheduler_hands_over_at_sigterm_without_waiting_for_its_grace_and_logs_that() {
     let dir = tempfile::tempdir().unwrap();
@@ -189,7 +189,7 @@ fn the_blocking_face_needs_no_async() {
     assert!(said.contains("now: Vacant"), "{said}");
 }
 
-/// Its runtime was dropped within the caller's then, which is a panic.
+/// Regression: with no thread, the keeper's runtime was dropped within the caller's, which panics.
 #[test]
 fn a_system_that_gives_no_thread_is_an_error() {
     // No address space has room for such a stack.

@@ -40,7 +40,7 @@ async fn a_campaign_that_is_over_does_not_withdraw_the_next_one() {
     let holder = Elector::connect("mem://successors").await.unwrap();
     let mut held = holder.campaign("demo", "two").start().unwrap();
     let leadership = within(held.elected()).await.unwrap();
-    // It waits, and is not leading when the old one is dropped.
+    // The new campaign waits, and is not leading when the old one is dropped.
     campaign = elector.campaign("demo", "three").start().unwrap();
     let waits = tokio::time::timeout(Duration::from_millis(100), campaign.elected()).await;
     assert!(waits.is_err(), "{waits:?}");
@@ -48,8 +48,8 @@ async fn a_campaign_that_is_over_does_not_withdraw_the_next_one() {
     within(campaign.elected()).await.unwrap().resign();
 }
 
-/// It had no session yet, and contended on for nobody: the next campaign was taken for it, and led
-/// under its name.
+/// Regression: a campaign that was dropped before it had a session contended on for nobody: the
+/// next campaign was taken for it, and led under its name.
 #[tokio::test]
 async fn a_campaign_that_is_dropped_at_once_leaves() {
     let elector = Elector::connect("mem://at-once").await.unwrap();
@@ -60,7 +60,8 @@ async fn a_campaign_that_is_dropped_at_once_leaves() {
     assert_eq!(seen.view.leader().map(|leader| leader.id.as_str()), Some("later"));
 }
 
-/// Its end was told to nobody: the election had a leader for ever, and nobody at work.
+/// Regression: the end of a tenure whose campaign was replaced was told to nobody: the election had
+/// a leader for ever, and nobody at work.
 #[tokio::test]
 async fn a_campaign_that_begins_while_its_process_leads_waits_for_the_end_of_that() {
     let elector = Elector::connect("mem://still-leads").await.unwrap();
@@ -72,7 +73,8 @@ async fn a_campaign_that_begins_while_its_process_leads_waits_for_the_end_of_tha
     assert!(within(next.elected()).await.unwrap().token() > token);
 }
 
-/// Its loss was told to nobody either: it went on beside the next leader.
+/// Regression: a leader whose campaign was replaced never heard of its loss, and went on beside the
+/// next leader.
 #[tokio::test]
 async fn who_contends_anew_while_it_leads_hears_that_it_has_lost() {
     let dir = tempfile::tempdir().unwrap();

@@ -87,12 +87,12 @@ impl Candidate {
         self.without_hook().run(work).await
     }
 
-    /// The same until `stop` is ready, as when the process is told to end
-    /// ([`shutdown_signal`](crate::shutdown_signal)). Then [`Lead::stop_asked`] is ready, and the work
-    /// has [`Candidate::grace`] to end by itself, still leading; after that it is dropped. This returns
-    /// when the store knows that nobody leads here any more, so that the next one begins at once; it
-    /// waits 5 s at most for a store that does not answer. Gives the value of the work; none when it
-    /// was dropped, or never began.
+    /// Like [`Candidate::run`], until `stop` is ready, as when the process is told to end
+    /// ([`shutdown_signal`](crate::shutdown_signal)). Then [`Lead::stop_asked`] is ready, and the
+    /// work has [`Candidate::grace`] to end by itself, still leading; after that it is dropped.
+    /// This returns when the store knows that nobody leads here any more, so that the next one
+    /// begins at once; it waits 5 s at most for a store that does not answer. Gives the value of
+    /// the work; none when it was dropped, or never began.
     ///
     /// The value of `stop` is ignored: a `stop` that fails ends the run like one that succeeds.
     ///

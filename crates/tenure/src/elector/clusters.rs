@@ -53,7 +53,7 @@ impl ElectorBuilder {
 
 /// What is known about one list of addresses.
 struct Memory {
-    /// The same in whichever order they were given.
+    /// The addresses as one text, which does not depend on the order in which they were given.
     addresses: String,
     file: Option<PathBuf>,
 }

@@ -39,7 +39,7 @@ impl ElectorBuilder {
         self.on_node_or(node, Vec::new()).await
     }
 
-    /// The same, and through these other nodes while that one is away; see
+    /// Like [`ElectorBuilder::on_node`], and contends through `others` while `node` is away; see
     /// [`Client::come_home`](tenure_quorum::client::Client::come_home).
     ///
     /// # Errors
@@ -62,7 +62,7 @@ impl ElectorBuilder {
         }
         let elector = self.speak_for(end, node.cluster(), others).await;
         if elector.is_err() {
-            // It has said nothing.
+            // The failed elector has said nothing in the name of the node's process.
             spoken_for().remove(&process);
         }
         elector

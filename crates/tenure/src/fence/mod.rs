@@ -72,7 +72,7 @@ struct State {
 #[must_use = "newer tokens are kept out while it exists: keep it until the effect is done"]
 pub struct Pass<'a> {
     gate: &'a Gate,
-    /// It stays on its thread, as such a guard does.
+    /// Keeps the pass on its thread, like the guard of a mutex.
     _thread: PhantomData<MutexGuard<'a, ()>>,
 }
 
@@ -148,10 +148,10 @@ pub trait Mark {
 /// A token was not admitted.
 #[derive(Debug, thiserror::Error)]
 pub enum NotAdmitted<E> {
-    /// It is not the newest.
+    /// The token is not the newest.
     #[error(transparent)]
     Fenced(#[from] Fenced),
-    /// Whether it is the newest could not be found out, so it is not admitted.
+    /// Whether the token is the newest could not be found out, so it is not admitted.
     #[error("the fence cannot tell whether the token is the newest: {0}")]
     Mark(E),
 }

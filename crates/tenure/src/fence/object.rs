@@ -47,7 +47,7 @@ pub enum Condition {
 /// What came of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Written {
-    /// It was done.
+    /// The object was written.
     Done,
     /// The condition does not hold (412), or another write was under way (409).
     Conflict,
@@ -109,11 +109,11 @@ pub enum NotWritten<E> {
 pub enum Step {
     /// Write this, on that condition, and read again if there is a conflict.
     Write(Vec<u8>, Condition),
-    /// It is there already, under this very token.
+    /// The write, or its content, is there already, under this very token.
     Done,
     /// Somebody else leads.
     Fenced(Fenced),
-    /// It was not written through this guard.
+    /// The object was not written through this guard.
     Foreign,
 }
 
@@ -292,11 +292,11 @@ mod tests {
     #[test]
     fn what_is_there_under_this_token_is_done_and_under_another_is_not() {
         assert_eq!(step(Some(&object(5, "before", b"x")), b"x"), Step::Done);
-        // The same content under an older token must be written: that shuts the older one out.
+        // Equal content under an older token must be written: that shuts the older leader out.
         let version = Condition::Version(String::from("v4"));
         let claim = Step::Write(object(5, "w", b"x").body, version);
         assert_eq!(step(Some(&object(4, "before", b"x")), b"x"), claim);
-        // Its own write, found again; also by another leader's write of the same name.
+        // A write that finds itself is done; another leader's write of that name does not count.
         assert_eq!(step(Some(&object(5, "w", b"y")), b"x"), Step::Done);
         assert!(matches!(step(Some(&object(4, "w", b"x")), b"x"), Step::Write(..)));
     }

@@ -26,9 +26,9 @@ struct Contest {
     stall_after: Option<Duration>,
     tell: UnboundedSender<Box<CampaignNews>>,
     tenure: Option<Arc<Tenure>>,
-    /// Its place in [`Contests::stalls`].
+    /// The contest's place in [`Contests::stalls`].
     looked_at: Option<Moment>,
-    /// Its campaign is over for the application, and not yet for the store.
+    /// The campaign is over for the application, and not yet for the store.
     is_given_up: bool,
 }
 
@@ -68,7 +68,7 @@ impl Contests {
         self.of.insert(election, contest);
     }
 
-    /// Whether it is this campaign that contends.
+    /// Whether the campaign with this number is the one that contends for the election.
     pub(super) fn is(&self, election: &ElectionName, number: u64) -> bool {
         self.of.get(election).is_some_and(|contest| contest.number == number)
     }

@@ -39,9 +39,9 @@ const MAX_WATCHED: usize = 4096;
 /// What is known of another process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fate {
-    /// It is watched, or being asked for.
+    /// The process is watched, or being asked for.
     Watched,
-    /// It cannot be seen from here.
+    /// The process cannot be seen from here.
     Elsewhere,
     Dead,
 }

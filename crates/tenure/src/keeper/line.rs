@@ -24,7 +24,7 @@ pub(super) enum Input {
 }
 
 impl Input {
-    /// Whether it says how elections stand, and nothing about a lease.
+    /// Whether the input says how elections stand, and nothing about a lease.
     pub(super) fn is_about_elections(&self) -> bool {
         match self {
             Self::News(news) => matches!(news, News::Seen(_)),

@@ -68,7 +68,7 @@ impl QuorumLine {
                 tracing::debug!(%why, "connection lost");
                 self.line.disconnected();
             }
-            // The same refusal comes with every attempt.
+            // A refusal is repeated with every attempt, and logged only once.
             ClientEvent::Refused { why, .. } if why == self.refused => {}
             ClientEvent::Refused { why, .. } => {
                 tracing::warn!(

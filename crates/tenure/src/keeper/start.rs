@@ -36,7 +36,7 @@ pub(crate) enum Reach {
     Endpoints(Vec<Endpoint>, ClientOptions),
     #[cfg(has = "quorum")]
     Node(LocalClient),
-    /// The same, and others for when it is away.
+    /// A node in this process, and other nodes for when it is away.
     #[cfg(has = "quorum")]
     NodeOr(LocalClient, Vec<Endpoint>, ClientOptions),
     Store {
@@ -53,12 +53,12 @@ pub(crate) enum Reach {
 pub(crate) struct Setting {
     pub(crate) reach: Reach,
     pub(crate) ttl: TtlRange,
-    /// What it takes to stop the work before the lease is over.
+    /// The time that it takes to stop the work before the lease is over.
     pub(crate) reserve: Duration,
     pub(crate) drift: Drift,
-    /// What its thread does first.
+    /// What the keeper's thread does first.
     pub(crate) first: Option<fn() -> std::io::Result<()>>,
-    /// The tenure that its first campaign goes on with, and a random number.
+    /// The tenure that the keeper's first campaign goes on with, and a random number.
     pub(crate) resumes: Option<(Ticket, u64)>,
 }
 

@@ -52,7 +52,7 @@ const WINDOW: usize = 16;
 #[derive(Debug)]
 pub(super) struct StoreLine {
     backend: Arc<dyn Backend>,
-    /// The same store, when it is `mem://`.
+    /// The store behind `backend`, when it is `mem://`.
     memory: Option<Memory>,
     registrar: Registrar,
     running: JoinSet<Completion>,

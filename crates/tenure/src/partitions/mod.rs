@@ -120,7 +120,7 @@ impl Family {
     }
 }
 
-/// It takes a share of a [`Family`]. Nothing has begun yet.
+/// A participant, which takes a share of a [`Family`]. Nothing has begun yet.
 #[derive(Debug, Clone)]
 #[must_use = "a participant takes its share with `run`"]
 pub struct Participant {
@@ -140,13 +140,13 @@ impl Participant {
         self
     }
 
-    /// Its share is in proportion to this. Default 1; with 0 it leads nothing.
+    /// The participant's share is in proportion to this. Default 1; with 0 it leads nothing.
     pub fn weight(mut self, weight: u16) -> Self {
         self.appetite.weight = weight;
         self
     }
 
-    /// It never leads more than this, whatever its share is. Default: no limit.
+    /// The most partitions that the participant leads, whatever its share is. Default: no limit.
     pub fn max(mut self, max: u32) -> Self {
         self.appetite.max = Some(max);
         self

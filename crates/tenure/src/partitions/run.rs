@@ -39,8 +39,8 @@ impl Participant {
         self.run_until(core::future::pending(), work).await
     }
 
-    /// The same until `stop` is ready: then the seat is given up, others line up, and each
-    /// partition is handed to the participant that takes it. Gives what `stop` gave.
+    /// Like [`Participant::run`], until `stop` is ready: then the seat is given up, others line up,
+    /// and each partition is handed to the participant that takes it. Gives what `stop` gave.
     ///
     /// # Errors
     /// As [`Participant::run`].
@@ -204,7 +204,7 @@ where
         Ok(())
     }
 
-    /// Whether it is this campaign that contends, and none before it.
+    /// Whether this campaign, and not an earlier one, contends for the partition.
     fn contends(&self, number: u32, campaigns: u64) -> bool {
         matches!(self.parts.get(&number), Some(Part::Contends(it, _)) if *it == campaigns)
     }

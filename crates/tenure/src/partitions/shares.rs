@@ -123,16 +123,16 @@ impl Shares {
         self.sharing.granted(partition)
     }
 
-    /// This participant does not lead it any more, or does not contend for it any more. With
-    /// `pause`, it is not to be contended for again before a while has passed.
+    /// This participant no longer leads the partition, or no longer contends for it. With `pause`,
+    /// the partition is not to be contended for again before a while has passed.
     pub fn ended(&mut self, partition: u32, pause: bool) {
         let retry = pause.then(|| system::moment() + self.participant.settle);
         self.sharing.ended(partition, retry);
     }
 
-    /// The same when the work has failed; it is tried again after a while. When whatever this
-    /// participant has fails for half a minute, and most of what others have goes on, they take its
-    /// share for ten minutes.
+    /// Like [`Shares::ended`], when the work has failed; it is tried again after a while. When
+    /// whatever this participant has fails for half a minute, and most of what others have goes on,
+    /// they take its share for ten minutes.
     pub fn failed(&mut self, partition: u32) {
         let now = system::moment();
         self.sharing.failed(partition, now + self.participant.settle, now);
@@ -248,9 +248,9 @@ enum Claim {
     None,
     Asked(u32, Campaign),
     Taken(u32, Campaign, Leadership),
-    /// It was refused, or another participant of the same elector has made it, which has one
-    /// campaign for an election: both would take it from each other for ever. It is not made again
-    /// before this moment.
+    /// The claim was refused, or another participant of the same elector has made it. An elector
+    /// has one campaign for an election, so both would take it from each other for ever. The claim
+    /// is not made again before this moment.
     Displaced(Moment),
     GivenUp,
 }
@@ -266,7 +266,7 @@ impl Claim {
         Ok(Self::Asked(number, campaign))
     }
 
-    /// Whether it is taken, after the next change of that.
+    /// Waits until the claim changes, and says whether it is taken then.
     ///
     /// Cancel safety: safe.
     async fn changed(&mut self) -> Result<bool, Error> {

@@ -387,7 +387,7 @@ mod tests {
         (store, bid)
     }
 
-    /// It asks to leave the queue, and leads before the store hears that.
+    /// The second candidate asks to leave the queue, and is elected before the store hears that.
     #[tokio::test]
     async fn who_leaves_does_not_lead_on_without_knowing() {
         let ((first, one), (second, two)) = (candidate("one", 1).await, candidate("two", 2).await);

@@ -27,7 +27,7 @@ pub(crate) fn register(fd: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
     AsyncFd::with_interest(fd, Interest::READABLE)
 }
 
-/// It does not ring more often than this, whatever is overdue.
+/// An alarm does not ring more often than this, whatever is overdue.
 const PAUSE: Duration = Duration::from_millis(1);
 
 /// The timer of a thread that keeps leases.
@@ -38,7 +38,7 @@ const PAUSE: Duration = Duration::from_millis(1);
 pub(crate) struct Alarm {
     /// None in a sandbox whose kernel has no such timers.
     timer: Option<AsyncFd<OwnedFd>>,
-    /// What it is set to, until it rings.
+    /// The moment that the timer is set to, until it rings.
     at: Option<Moment>,
     not_before: Moment,
 }

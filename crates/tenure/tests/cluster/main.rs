@@ -152,7 +152,7 @@ async fn a_held_lease_changes_its_length_both_ways() {
     within(reaches).await;
 }
 
-/// Its session is renewed all the same, and that made what was left longer and longer.
+/// Regression: an evicted leader's session is still renewed, and that made its time to stop grow.
 #[tokio::test]
 async fn an_evicted_leader_has_no_longer_to_stop_than_the_next_one_waits() {
     let root = tempfile::tempdir().unwrap();
@@ -167,7 +167,7 @@ async fn an_evicted_leader_has_no_longer_to_stop_than_the_next_one_waits() {
     let evict = Command::Evict { election, if_token: None, ban: None };
     within(second.client().unwrap().command(evict)).await.unwrap();
     within(leadership.lost()).await;
-    // It never says that its work has stopped.
+    // The evicted leader never says that its work has stopped.
     let next = within(waits.elected()).await.unwrap();
     assert!(next.token() > leadership.token());
     assert_eq!(leadership.remaining(), None);
@@ -224,7 +224,7 @@ async fn everybody_is_told_what_they_follow_for() {
     }
     assert_eq!(elected, [(false, false), (true, true)]);
 
-    // That another one waits is news for the recorder alone.
+    // A candidate that begins to wait is news for the recorder alone.
     let other = within(Elector::builder().connect(&url)).await.unwrap();
     let _waits = other.campaign("demo", "two").start().unwrap();
     let joined = |event: &Event| match &event.kind {
@@ -568,7 +568,7 @@ async fn an_elector_that_closes_hands_over_to_whom_it_has_named() {
     }
 }
 
-/// A campaign was said to be over, and everything else to be worth another try.
+/// Regression: a campaign was said to be over, and everything else to be worth another try.
 #[tokio::test]
 async fn an_elector_that_was_closed_says_so() {
     let root = tempfile::tempdir().unwrap();
@@ -579,7 +579,7 @@ async fn an_elector_that_was_closed_says_so() {
     elector.close();
     while within(observer.changed()).await.is_some() {}
     let end = loop {
-        // It may have been elected just before.
+        // The campaign may have been elected just before the elector was closed.
         if let Err(error) = within(campaign.elected()).await {
             break error;
         }

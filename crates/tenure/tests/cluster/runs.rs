@@ -11,7 +11,7 @@ async fn work(lead: Lead) -> Result<Token, Error> {
     Ok(lead.check()?)
 }
 
-/// It ended with an error, since its id was taken until its former lease was over.
+/// Regression: a restarted service failed, since its id was taken until its former lease was over.
 #[tokio::test]
 async fn a_service_that_is_started_again_waits_for_its_former_lease() {
     let root = tempfile::tempdir().unwrap();
@@ -38,8 +38,8 @@ async fn a_service_that_is_started_again_waits_for_its_former_lease() {
     assert!(within(again).await.unwrap() > token);
 }
 
-/// It was not heard while the work had time to hand over, and work that waited to be told of it was
-/// dropped.
+/// Regression: `stop` was not heard while the work had time to hand over, and work that waited to
+/// be told of it was dropped.
 #[tokio::test]
 async fn work_that_is_to_hand_over_still_hears_that_it_is_to_stop() {
     let root = tempfile::tempdir().unwrap();

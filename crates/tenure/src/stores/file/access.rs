@@ -93,7 +93,7 @@ fn directory_of(path: &Path) -> &Path {
 /// earlier version would be.
 pub(super) fn keep(path: &Path) {
     if let Ok(file) = File::open(path) {
-        // It is read all the same.
+        // A failure does not matter: the file is read all the same.
         let _ = share(&file, path);
     }
 }

@@ -68,7 +68,7 @@ impl Directory {
         Ok(Self { path, former, seen: Arc::default() })
     }
 
-    /// One that somebody contends in, or has.
+    /// A directory that somebody contends in, or has contended in: none is made.
     pub(super) fn existing(path: PathBuf, former: Vec<PathBuf>) -> Result<Self, String> {
         match fs::metadata(&path) {
             Ok(about) if about.is_dir() => Ok(Self { path, former, seen: Arc::default() }),
@@ -309,8 +309,8 @@ impl Directory {
         File::open(&self.path)?.sync_all()
     }
 
-    /// The same for a file that is not there. One that somebody else has made meanwhile stays: it may
-    /// say more.
+    /// Like [`Self::replace`], for a file that is not there. One that somebody else has made
+    /// meanwhile stays: it may say more.
     fn add(&self, path: &Path, text: &[u8]) -> io::Result<()> {
         // Without the lock, others may do the same at the same time.
         let draft = access::own_name(path);

@@ -92,7 +92,7 @@ fn read(fd: &OwnedFd) -> io::Result<(BTreeSet<tenure_core::ElectionName>, bool)>
         complete &= !event.events().intersects(ReadFlags::QUEUE_OVERFLOW | ReadFlags::IGNORED);
         let name = event.file_name().and_then(|name| name.to_str().ok());
         let ours = name.filter(|name| name.ends_with(".lock") || name.ends_with(".json"));
-        // It does not say which election it is of.
+        // A shortened file name does not say which election it is of.
         complete &= !ours.is_some_and(is_shortened);
         changed.extend(ours.and_then(unescaped));
         if reader.is_buffer_empty() {

@@ -63,7 +63,7 @@ impl Former {
     pub(super) fn open(path: &Path) -> Result<Option<Self>, StoreError> {
         let opened = match File::options().read(true).write(true).open(path) {
             Ok(file) => Ok(Self { file, kind: libc::F_WRLCK }),
-            // One that may only be read can still be locked against its holder.
+            // A file that may only be read can still be locked against its holder.
             Err(_) => File::open(path).map(|file| Self { file, kind: libc::F_RDLCK }),
         };
         match opened {
@@ -82,7 +82,7 @@ pub(super) struct Lock {
     locked: bool,
     /// The tenure that this lock is, once somebody was told that it is a hold on the election.
     granted: Option<Token>,
-    /// When it was first locked in the place of another file that is gone.
+    /// When this file was first locked in the place of another one that is gone.
     pub(super) replaced: Option<Moment>,
 }
 
@@ -95,12 +95,12 @@ impl Lock {
         self.locked
     }
 
-    /// Whether it is a hold on the election.
+    /// Whether the lock is a hold on the election.
     pub(super) fn is_granted(&self) -> bool {
         self.locked && self.granted.is_some()
     }
 
-    /// Whether it is the hold with this token.
+    /// Whether the lock is the hold with this token.
     pub(super) fn is_granted_as(&self, token: Token) -> bool {
         self.locked && self.granted == Some(token)
     }
@@ -154,7 +154,7 @@ impl Lock {
     /// Closing the file would not do that while a copy is open, and would tell nobody.
     pub(super) fn give_up(mut self, path: &Path) {
         if let Err(error) = self.unlock() {
-            // It is free when the last copy is closed.
+            // The lock is still freed when the last copy is closed.
             tracing::warn!(%error, path = %path.display(), "cannot unlock a file");
         }
         drop(self);

@@ -265,8 +265,8 @@ impl Files {
         })
     }
 
-    /// The same for what ends a hold: it takes effect also when nobody waits for it any more. What
-    /// is held here lasts as long as the process, if nobody ends it.
+    /// Like [`Self::aside`], for work that ends a hold: it takes effect also when nobody waits for
+    /// it any more. What is held here lasts as long as the process, if nobody ends it.
     fn surely<T: Send + 'static>(
         &self,
         turn: Turn,
@@ -279,7 +279,7 @@ impl Files {
         })
     }
 
-    /// The same for a change that must not take effect when nobody waits for it any more.
+    /// Like [`Self::aside`], for a change that must not take effect once nobody waits for it.
     fn change<T: Send + 'static>(
         &self,
         turn: Turn,
@@ -408,7 +408,7 @@ impl Backend for Files {
     }
 
     fn release(&self, hold: Hold, _successor: Option<CandidateId>) -> Answer<'_, bool> {
-        // Its token says which tenure it ends: it does no harm to a later one.
+        // The hold's token says which tenure ends: the release does no harm to a later one.
         self.surely(self.open.turn(&hold.election), move |directory, open| {
             let is_it = |holder: SessionId, lock: &Lock| {
                 holder == hold.session && lock.is_granted_as(hold.token)

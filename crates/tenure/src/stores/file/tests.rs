@@ -186,8 +186,8 @@ async fn nothing_begins_under_a_session_that_is_over() {
     assert_eq!(files.renew(session, vec![hold]).await.unwrap(), []);
 }
 
-/// A process that had lost its session, and ended under the next one, kept everybody from what it
-/// had led until it ended itself.
+/// Regression: a process that had lost its session, and ended under the next one, kept everybody
+/// from what it had led until it ended itself.
 #[tokio::test]
 async fn with_a_session_ends_what_was_held_under_those_before_it() {
     let dir = tempfile::tempdir().unwrap();
@@ -195,13 +195,13 @@ async fn with_a_session_ends_what_was_held_under_those_before_it() {
     files.acquire(bid.clone()).await.unwrap();
     let session = SessionId { number: bid.session.number + 1, ..bid.session };
     files.open(session, bid.ttl).await.unwrap();
-    // Its work may still be stopping.
+    // The work of the earlier session may still be stopping.
     assert!(locks.copy(&bid.election).unwrap().is_some());
     files.close(session).await.unwrap();
     assert!(locks.copy(&bid.election).unwrap().is_none());
 }
 
-/// Somebody had moved the files of an election, and both places had a leader.
+/// Regression: somebody had moved the files of an election, and both places had a leader.
 #[tokio::test]
 async fn who_leads_where_it_was_kept_before_keeps_others_from_it_here() {
     let dir = tempfile::tempdir().unwrap();
@@ -214,7 +214,7 @@ async fn who_leads_where_it_was_kept_before_keeps_others_from_it_here() {
     let token = won.token_of(session).expect("nobody else contends");
     let hold = Hold { session, election: election.clone(), token, ttl };
     assert!(first.release(hold, None).await.unwrap());
-    // The same, as a version left it that took `%20` for three characters.
+    // The files go where a version left them that took `%20` for three characters.
     for file in ["demo.json", "demo.lock"] {
         std::fs::rename(new.join(file), old.join(file)).unwrap();
     }
@@ -233,13 +233,13 @@ async fn who_leads_where_it_was_kept_before_keeps_others_from_it_here() {
     assert_eq!(won.revision.get(), token.get() + 1, "tokens go on");
 }
 
-/// It was taken for a place where nobody leads.
+/// Regression: a former place whose lock could not be opened was taken for one where nobody leads.
 #[tokio::test]
 async fn nobody_is_elected_while_it_is_unknown_who_leads_where_it_was_kept_before() {
     let dir = tempfile::tempdir().unwrap();
     let old = dir.path().join("a%20b");
     std::fs::create_dir(&old).unwrap();
-    // It leads to itself, so nobody can open it.
+    // The link points to itself, so nobody can open it.
     let former = old.join("demo.lock");
     std::os::unix::fs::symlink(&former, &former).unwrap();
     let (files, _, bid) = files(&old, 1);
@@ -250,8 +250,8 @@ async fn nobody_is_elected_while_it_is_unknown_who_leads_where_it_was_kept_befor
     assert!(won.token_of(bid.session).is_some(), "{won:?}");
 }
 
-/// While a slot was written to a disk that stalled, each renewal was good, and the next one led
-/// beside a holder that believed in them.
+/// Regression: while a slot was written to a disk that stalled, each renewal was good, and the next
+/// one led beside a holder that believed in them.
 #[tokio::test]
 async fn a_lock_file_that_is_deleted_is_missed_also_while_the_disk_stalls() {
     let dir = tempfile::tempdir().unwrap();
@@ -279,8 +279,8 @@ async fn succeeds(files: &dyn Backend, bid: &Bid) -> (u64, Duration) {
     }
 }
 
-/// The next one led at once, beside the holder, and tokens began again. The holder's own process then
-/// took each for one that it had given up already.
+/// Regression: the next candidate led at once, beside the holder, and tokens began again. The
+/// holder's own process then took each token for one that it had given up already.
 #[tokio::test]
 async fn who_deletes_the_record_with_the_lock_lets_nobody_in_early_and_ends_no_count() {
     let dir = tempfile::tempdir().unwrap();
@@ -294,7 +294,7 @@ async fn who_deletes_the_record_with_the_lock_lets_nobody_in_early_and_ends_no_c
     let begun = first.acquire(bid.clone()).await.unwrap().revision.get();
     second.acquire(other.clone()).await.unwrap();
     delete();
-    // It has seen who leads.
+    // The second candidate has seen who leads.
     let (token, waited) = succeeds(&*second, &other).await;
     assert!(token == begun + 1 && waited >= SECOND, "token {token} after {waited:?}");
     delete();
