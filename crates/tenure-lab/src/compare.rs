@@ -1,4 +1,4 @@
-//! The same faults from the same seeds for every way, as one table.
+//! Compares all ways in one table: each meets the same faults from the same seeds.
 
 use std::{fmt, str::FromStr};
 
@@ -44,7 +44,7 @@ impl Fault {
         Self::Deploy,
     ];
 
-    /// Its name in a command.
+    /// The fault's name in a command.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -74,7 +74,7 @@ impl Fault {
         }
     }
 
-    /// The same as deeds.
+    /// The fault as deeds among so many nodes, beginning at `at` milliseconds.
     #[must_use]
     pub fn deeds(self, nodes: usize, at: u64) -> Vec<Timed> {
         let heal = Timed::new(at + LASTS, Deed::Heal);
@@ -153,7 +153,7 @@ pub struct Row {
     pub two_leaders_ms: u64,
     /// Writes that went over those of a later leader.
     pub overwrote: u64,
-    /// The same, refused by a fence.
+    /// Writes that came after those of a later leader, and that a fence refused.
     pub refused: u64,
     /// Runs at whose end all nodes agreed.
     pub agreed_again: u64,

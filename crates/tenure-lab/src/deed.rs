@@ -7,7 +7,7 @@ use crate::MS;
 /// One node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Whom {
-    /// This one, counted from zero.
+    /// The node with this number, counted from zero.
     Node(usize),
     /// The node that leads then, or led last.
     Leader,
@@ -20,13 +20,13 @@ pub enum Whom {
 pub enum Deed {
     /// The machine loses its power.
     Kill(Whom),
-    /// It starts (again).
+    /// The node starts (again).
     Start(Whom),
-    /// It says farewell and ends.
+    /// The node says farewell and ends.
     Leave(Whom),
-    /// It stands still, with a write in hand if it leads.
+    /// The node stands still, with a write in hand if it leads.
     Pause(Whom),
-    /// It goes on where it stood: what was in its hand leaves first.
+    /// The node goes on where it stood: what was in its hand leaves first.
     Wake(Whom),
     /// The network between these and all others is cut, in both directions.
     Cut(Vec<Whom>),
@@ -36,7 +36,7 @@ pub enum Deed {
     Heal,
     /// Everything from and to this node takes so many milliseconds more.
     Slow(Whom, u32),
-    /// Its clock runs at so many percent of the true rate.
+    /// The node's clock runs at so many percent of the true rate.
     Skew(Whom, u32),
     /// So many messages of a hundred are lost.
     Lose(u32),

@@ -7,11 +7,11 @@ use crate::Story;
 /// One lesson. Its texts are shown as they are.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct Lesson {
-    /// Its name in a link.
+    /// The lesson's name in a link.
     pub name: &'static str,
-    /// Its title.
+    /// The lesson's title.
     pub title: &'static str,
-    /// What it is about.
+    /// What the lesson is about.
     pub text: &'static str,
     /// What to do.
     pub task: &'static str,

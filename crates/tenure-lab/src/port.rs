@@ -29,7 +29,7 @@ pub trait Machine {
     /// When [`Machine::wake`] must be called at the latest.
     fn next_deadline(&self) -> Option<Moment>;
 
-    /// What it believes now.
+    /// What the node believes now.
     fn belief(&self, now: Moment) -> Belief;
 
     /// What a message is called.
@@ -39,15 +39,15 @@ pub trait Machine {
 /// What a node believes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Belief {
-    /// The leader, if it knows.
+    /// The leader, if the node knows one.
     pub leader: Option<usize>,
-    /// It leads itself, and may act.
+    /// The node itself leads, and may act.
     pub leads: bool,
     /// Until when it may believe that it leads, by its own clock. None: until it hears otherwise.
     pub until: Option<Moment>,
     /// The number under which it leads, higher than that of every leader before.
     pub token: Option<u64>,
-    /// How it stands, in a word or two.
+    /// How the node stands, in a word or two.
     pub stands: &'static str,
 }
 

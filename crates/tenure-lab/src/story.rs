@@ -37,17 +37,17 @@ pub struct Change {
     pub at: u64,
     /// Which node.
     pub node: usize,
-    /// Whether it runs, stands still, or is down.
+    /// Whether the node runs, stands still, or is down.
     pub life: &'static str,
-    /// How it stands in the election.
+    /// How the node stands in the election.
     pub stands: &'static str,
     /// The node that it takes for the leader.
     pub leader: Option<usize>,
-    /// Whether it leads by its own belief.
+    /// Whether the node leads by its own belief.
     pub leads: bool,
     /// Until when it may believe that, in true time.
     pub until: Option<u64>,
-    /// Its token.
+    /// The token under which the node leads.
     pub token: Option<u64>,
 }
 
@@ -55,24 +55,24 @@ pub struct Change {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
-    /// It came from the newest leader that had written so far.
+    /// The write came from the newest leader that had written so far.
     Kept,
-    /// It came after a write of a later leader, and went over it.
+    /// The write came after one of a later leader, and went over it.
     Overwrote,
-    /// The same, but the fence refused it.
+    /// The write came after one of a later leader, and the fence refused it.
     Refused,
 }
 
 /// A write of a leader to the resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Write {
-    /// When it left.
+    /// When the write left the node.
     pub at: u64,
-    /// When it arrived.
+    /// When the write arrived at the resource.
     pub arrived: u64,
     /// The node that wrote.
     pub node: usize,
-    /// Its token.
+    /// The token that the write carried.
     pub token: Option<u64>,
     /// What became of it.
     pub verdict: Verdict,

@@ -28,9 +28,9 @@ pub(crate) enum Item {
 pub(crate) enum Happening {
     /// A connection with the node or process at the other end exists.
     Up { conn: u64 },
-    /// It ended.
+    /// The connection ended.
     Down { conn: u64 },
-    /// Something arrived on it.
+    /// Something arrived on the connection.
     Heard { conn: u64, item: Item },
     /// The disk has finished.
     Persisted(u64),
@@ -42,7 +42,7 @@ pub(crate) enum Happening {
     Died { process: Incarnation, node: Option<NodeId>, who: Actor },
     /// Time to try to connect, for a node to this node.
     Dial(NodeId),
-    /// The same for a client, to the next node in its list.
+    /// Time for a client to try to connect, to the next node in its list.
     Connect,
     /// The application does something.
     Act(Act),
@@ -60,7 +60,7 @@ pub(crate) enum Act {
     Close,
     /// An observer asks for a word that is current.
     Confirm,
-    /// Its lease is to have other bounds.
+    /// The process's lease is to have other bounds.
     SetTtl(TtlRange),
 }
 

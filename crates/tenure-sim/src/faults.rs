@@ -21,7 +21,7 @@ macro_rules! kinds {
                 match self { $(Self::$kind => $name,)* }
             }
 
-            /// Whether it is of the modelled stores, not of the quorum.
+            /// Whether this is a fault of the modelled stores, not of the quorum.
             #[must_use]
             pub fn is_of_stores(self) -> bool {
                 self >= Self::AnswerLate

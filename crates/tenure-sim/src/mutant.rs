@@ -30,7 +30,7 @@ macro_rules! mutants {
             /// All of them.
             pub const ALL: &'static [Self] = &[$(Self::$mutant,)*];
 
-            /// Its name on the command line.
+            /// The mutant's name on the command line.
             #[must_use]
             pub fn as_str(self) -> &'static str {
                 match self { $(Self::$mutant => $name,)* }
@@ -207,7 +207,7 @@ pub(crate) fn count_from_one(node: &mut Node, frame: &mut PeerFrame) {
     }
 }
 
-/// What it makes of the answers.
+/// What a node that counts its questions from 1 makes of the answers.
 pub(crate) fn count_as_asked(node: &mut Node, frame: &mut PeerFrame) {
     if is_first_answer(node.id, frame) {
         node.first_answer = Some(frame.clone());

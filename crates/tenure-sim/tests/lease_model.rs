@@ -76,7 +76,7 @@ struct Answer {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 struct Candidate {
     rate: u8,
-    /// Its tenure, and for how long it believes in it, in milliseconds of its own clock.
+    /// The candidate's tenure, and for how long it believes in it, in milliseconds of its clock.
     tenure: Option<(Age, u16)>,
     request: Option<Request>,
     answer: Option<Answer>,

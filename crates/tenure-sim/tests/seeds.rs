@@ -15,17 +15,18 @@ const FOUND: &[u64] = &[
     3483, // Leases of two heartbeats whose renewals waited for a heartbeat each.
     4, 6, 26, 73, // The simulator's own: called served while the only node was down.
     102_544,
-    // It cut off a voter that the others needed, because another one was gone for good.
+    // The simulator cut off a voter that the others needed, because another one was gone for good.
     702_007,
-    // It let nobody tell a node that it was removed, as real ones do: its clients stayed with it.
+    // The simulator let nobody tell a node that it was removed, as real nodes do: the node's
+    // clients stayed with it.
     1_100_123,
     // Whoever named the others to a node that joined had left before the log came.
     4_073_925,
     // All voters that a learner knew had left, and those with a vote by now were learners to it.
     4_267_153,
-    // It took a node that applied a long log in small pieces for one that only spins.
+    // The simulator took a node that applied a long log in small pieces for one that only spins.
     1_111_649,
-    // It let a node read on that had ended in the middle of what a pause had kept from it.
+    // The simulator let a node read on that had ended amid what a pause had kept from it.
     4_230_501,
     // An observer that came to a node which lagged behind its last one never knew again.
     3_006_863,
@@ -33,7 +34,7 @@ const FOUND: &[u64] = &[
     2_110_192,
 ];
 
-/// The same over modelled stores.
+/// Seeds that failed once over modelled stores, each with its store.
 const FOUND_OVER_STORES: &[(Store, u64)] = &[
     // A store that went back to before a resignation: nobody led, and its lease was renewed.
     (Store::Forgets, 2736),

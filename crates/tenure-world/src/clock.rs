@@ -25,7 +25,7 @@ impl Clock {
         MILLION + i128::from(self.ppm)
     }
 
-    /// What it shows at a true time.
+    /// What the clock shows at a true time.
     #[must_use]
     pub fn at(self, now: u64) -> Moment {
         let passed = i128::from(now) - i128::from(self.true_base);
@@ -33,7 +33,7 @@ impl Clock {
         Moment::from_nanos(u64::try_from(local).unwrap_or(0))
     }
 
-    /// The true time at which it shows this, or a little later.
+    /// The true time at which the clock shows `moment`, or a little later.
     #[must_use]
     pub fn when(self, moment: Moment) -> u64 {
         let local = i128::from(moment.as_nanos()) - i128::from(self.local_base);
@@ -41,14 +41,14 @@ impl Clock {
         self.true_base.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX))
     }
 
-    /// From this true time on it gains so many parts per million.
+    /// From this true time on the clock gains so many parts per million.
     pub fn set_rate(&mut self, now: u64, ppm: i64) {
         self.local_base = self.at(now).as_nanos();
         self.true_base = now;
         self.ppm = ppm;
     }
 
-    /// The same clock, set to show this at a true time.
+    /// This clock, set to show `moment` at the true time `now`.
     #[must_use]
     pub fn showing(self, now: u64, moment: Moment) -> Self {
         Self { true_base: now, local_base: moment.as_nanos(), ..self }

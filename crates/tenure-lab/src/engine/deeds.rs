@@ -82,7 +82,7 @@ impl<M: Machine> World<M> {
         if self.nodes[at].life != Life::Runs {
             return;
         }
-        // It has just looked at its clock, and is about to write.
+        // The node has just looked at its clock, and is about to write.
         self.nodes[at].in_hand = self.next_write(at);
         self.nodes[at].life = Life::Paused;
         self.show(at);
@@ -109,7 +109,7 @@ impl<M: Machine> World<M> {
     fn skew(&mut self, at: usize, percent: u32) {
         let ppm = (i64::from(percent.clamp(10, 1000)) - 100) * 10_000;
         self.nodes[at].clock.set_rate(self.now, ppm);
-        // What it wanted to do at a time by its clock comes at another one.
+        // What the node planned for a time by its own clock is now due at another true time.
         self.nodes[at].wakes_at = u64::MAX;
         if self.nodes[at].life == Life::Runs {
             self.with(at, M::wake);

@@ -85,7 +85,7 @@ struct Node<M: Machine> {
     wakes_at: u64,
     /// What arrived while it stood still.
     inbox: VecDeque<(usize, M::Message)>,
-    /// What it was about to write when it was stopped.
+    /// What the node was about to write when it was paused.
     in_hand: Option<Effect>,
     belief: Belief,
     tenure: u64,

@@ -74,7 +74,7 @@ impl Network {
         Some(at)
     }
 
-    /// Those that are there for all (`nodes` and above) stay with the larger side.
+    /// Cuts `away` off. Machines that serve all (`nodes` and above) stay with the larger side.
     pub(super) fn cut(&mut self, away: &[usize], nodes: usize) {
         let others = u8::from(away.len() * 2 > nodes);
         self.sides.fill(others);

@@ -45,7 +45,7 @@ pub(crate) enum Inquiry {
 pub(crate) enum Message {
     /// A question.
     Ask(Inquiry, u32),
-    /// Its answer.
+    /// The answer to a question.
     Answer(Inquiry, u32, bool),
 }
 
@@ -70,7 +70,7 @@ pub(crate) struct Bully {
     number: u32,
     /// How many nodes the present question went to, less those that answered.
     open: usize,
-    /// Those that halted for this node.
+    /// The nodes that halted for this one.
     up: Vec<usize>,
     /// The present phase ends then, whatever has come.
     limit: Moment,
@@ -179,7 +179,7 @@ impl Bully {
                 if open == ask =>
             {
                 if !yes {
-                    // It follows another node by now.
+                    // The node that answers follows another one by now.
                     return self.elect(hands);
                 }
                 if ask == Inquiry::Halt {

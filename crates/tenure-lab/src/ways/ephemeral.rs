@@ -30,7 +30,7 @@ pub(crate) enum Message {
     Connect(Option<u64>),
     /// The session.
     Connected(u64),
-    /// It is over.
+    /// The session is over.
     Expired(u64),
     /// I am here.
     Ping(u64),
@@ -38,7 +38,7 @@ pub(crate) enum Message {
     Pong(u64),
     /// Creates a numbered node that ends with the session.
     Create(u64),
-    /// Its number.
+    /// The number of the node that was created.
     Created(u64, u64),
     /// Which nodes are there?
     Children(u64),
@@ -46,7 +46,7 @@ pub(crate) enum Message {
     These(u64, Arc<BTreeMap<u64, usize>>),
     /// Tell me when this node goes.
     Watch(u64, u64),
-    /// It is gone.
+    /// The watched node is gone.
     Gone,
     /// Ends the session.
     Close(u64),
@@ -72,7 +72,7 @@ pub(crate) struct Client {
     /// The lowest number when it last looked: its own.
     lowest: bool,
     heard: Moment,
-    /// It has seen that it is disconnected.
+    /// The client has seen that it is disconnected.
     alone: bool,
     ping_at: Moment,
 }
@@ -286,7 +286,7 @@ impl Machine for Ephemeral {
     fn next_deadline(&self) -> Option<Moment> {
         Some(match self {
             Self::Client(client) if !client.alone => {
-                // It looks at itself when it is disconnected, too.
+                // A client also wakes at the moment from which it counts as disconnected.
                 client.ping_at.min(client.heard + DISCONNECTED)
             }
             Self::Client(client) => client.ping_at,

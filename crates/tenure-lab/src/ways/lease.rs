@@ -184,7 +184,7 @@ impl Lease {
         match notice {
             Notice::Elected { token, .. } => self.token = Some(*token),
             Notice::HandoverAsked { .. } | Notice::Lost { .. } => {
-                // Its work ends at once.
+                // The leader's work ends at once.
                 self.token = None;
                 self.contender.stopped(&self.election, now);
             }

@@ -45,7 +45,7 @@ impl Way {
         Self::Fence,
     ];
 
-    /// Its name in a command and in a link.
+    /// The way's name in a command and in a link.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -59,7 +59,7 @@ impl Way {
         }
     }
 
-    /// What it is called where people read.
+    /// The way's title, for people.
     #[must_use]
     pub const fn title(self) -> &'static str {
         match self {
@@ -101,7 +101,7 @@ impl Way {
         }
     }
 
-    /// Its authors, and where they described it.
+    /// The way's authors, and where they described it.
     #[must_use]
     pub const fn source(self) -> &'static str {
         match self {

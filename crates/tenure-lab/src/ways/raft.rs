@@ -29,7 +29,7 @@ impl Raft {
         Self { me, voter: Voter::new(me, nodes, seed) }
     }
 
-    /// The same, with a time-out and a heartbeat that follow what it measures.
+    /// Like [`Self::new`], but with a time-out and a heartbeat that follow what the voter measures.
     #[must_use]
     pub(crate) fn adaptive(me: usize, nodes: usize, seed: u64) -> Self {
         let mut raft = Self::new(me, nodes, seed);

@@ -21,7 +21,7 @@ const ANSWER: Duration = Duration::from_millis(50);
 const ATTEMPTS: u32 = 2;
 /// Neighbours ask each other so often.
 const CHECK: Duration = Duration::from_millis(250);
-/// Those that are skipped are asked for so often.
+/// Nodes that are skipped are asked so often whether they are back.
 const SEARCH: Duration = Duration::from_secs(1);
 /// An election that takes longer has lost its messages: this, and as much for each node as it may
 /// take.
@@ -50,7 +50,7 @@ impl Going {
 pub(crate) enum Message {
     /// Passed on, in this round, under a number of the sender's.
     Pass(u32, Going, u64),
-    /// It arrived. The round is the receiver's.
+    /// The `Pass` with this number arrived. The round is that of the node that took it.
     Taken(u64, u32),
     /// Are you there?
     Ping,
@@ -169,7 +169,7 @@ impl Ring {
         }
         self.numbers += 1;
         self.open.push_back((self.numbers, self.round, going));
-        // It may have started just now: what it did not answer before says nothing.
+        // The neighbour may have started just now: what it did not answer before says nothing.
         self.answer_by = Some(hands.now + ANSWER);
         hands.send(self.next(), Message::Pass(self.round, going, self.numbers));
     }
@@ -194,7 +194,7 @@ impl Ring {
         match going {
             _ if going.owner() == self.me => self.came_back(going, hands),
             Going::Number(number) => self.join(number, hands),
-            // It does not know of this node.
+            // The announced leader ranks lower, so it does not know of this node.
             Going::Leader(leader) if leader < self.me => self.elect(hands),
             // Overtaken by a higher number, which went another way around a node that was skipped.
             Going::Leader(leader) if self.sent.is_some_and(|sent| leader < sent) => {}
@@ -241,7 +241,7 @@ impl Ring {
     fn is_there(&mut self, from: usize, hands: &mut Hands<Message>) {
         let steps = self.steps_to(from);
         if steps < self.step {
-            // It was skipped. It hears who leads, and says so if it ranks higher.
+            // The sender was skipped. It hears who leads, and says so if it ranks higher.
             (self.step, self.attempts, self.answer_by) = (steps, 0, None);
             match self.leader {
                 Some(leader) => self.pass(Going::Leader(leader), hands),

@@ -23,14 +23,14 @@ const GREET: Duration = Duration::from_millis(500);
 pub(crate) enum Peer {
     /// A connection begins.
     Hello,
-    /// It is there.
+    /// The answer to `Hello`: the connection is there.
     Welcome,
     /// A frame of the replica.
     Frame(Box<PeerFrame>),
 }
 
 impl Peer {
-    /// What it is called.
+    /// What the message is called.
     pub(super) fn name(&self) -> &'static str {
         let Self::Frame(frame) = self else { return "connects" };
         match &frame.body {
@@ -180,7 +180,7 @@ impl Voter {
         match peer {
             Peer::Hello => {
                 if !self.met.insert(from) {
-                    // It came back: its old connection is gone.
+                    // The peer came back: its old connection is gone.
                     self.give(Input::PeerLost { peer: id(from), proven: false }, hands);
                 }
                 self.give(Input::PeerUp(id(from)), hands);

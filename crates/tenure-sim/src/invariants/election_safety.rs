@@ -31,7 +31,7 @@ impl ElectionSafety {
         unknown
     }
 
-    /// Its own vote is one of those that it counted: a crash must not take it back.
+    /// A winner counted its own vote, so that must be on its disk: a crash must not take it back.
     pub(super) fn won(&mut self, now: u64, node: NodeId, term: u64, disk: HardState) {
         if (disk.term, disk.vote) != (term, Some(node)) {
             let why = format!("node {node} leads term {term}, and its disk says {disk:?}");

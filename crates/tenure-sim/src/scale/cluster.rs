@@ -78,7 +78,7 @@ pub(super) struct Cluster {
 /// The next thing that concerns the caller.
 pub(super) enum Step {
     Said(Notice),
-    /// It is this member's turn.
+    /// The turn of this member has come.
     Turn(u32),
     /// The moment has come until which it was to run.
     Over,

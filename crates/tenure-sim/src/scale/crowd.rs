@@ -168,7 +168,7 @@ impl Crowd {
         let interval = nanos(self.size.ttl) / 4;
         for member in 0..self.size.members {
             self.wish(member);
-            // Their phases are spread.
+            // The members' turns are spread over the interval.
             let phase = interval * u64::from(member) / u64::from(self.size.members);
             self.cluster.call(phase, member);
         }

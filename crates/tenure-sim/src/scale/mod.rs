@@ -60,7 +60,7 @@ pub struct Part {
     pub encoding_cpu_ms: f64,
     /// Frames between replicas.
     pub frames: u64,
-    /// Their bytes.
+    /// The bytes of those frames.
     pub bytes: u64,
     /// Entries of the log.
     pub entries: u64,

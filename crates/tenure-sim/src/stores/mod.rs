@@ -36,8 +36,8 @@ pub enum Store {
     Forgets,
     /// Everything at once but the last.
     Everything,
-    /// It ends no lease, and only swaps objects on condition, which get annotated and deleted
-    /// (Kubernetes). Its answers, clocks and watches are as bad as those above.
+    /// The store ends no lease, and only swaps objects on condition, which get annotated and
+    /// deleted (Kubernetes). Its answers, clocks and watches are as bad as those above.
     Swaps,
 }
 
@@ -54,7 +54,7 @@ impl Store {
         Self::Swaps,
     ];
 
-    /// Its name on the command line.
+    /// The store's name on the command line.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {

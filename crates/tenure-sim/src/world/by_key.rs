@@ -46,7 +46,7 @@ impl Holder {
             self.leads = None;
         }
         if let Some(led) = self.leads.take_if(|_| gives_up) {
-            // It has stopped before it says so.
+            // The holder has stopped before it says so.
             self.given_up.insert(led);
             // Asked again later, this must not take the key of a later lease with this number.
             let is_that = Condition::Record {

@@ -52,7 +52,7 @@ pub(crate) struct Conn {
     pub(crate) line: Line,
     pub(crate) ends: [End; 2],
     ways: [Direction; 2],
-    /// Its last words lie in a buffer and are read later.
+    /// The last words of an end that has closed lie in a buffer and are read later.
     held: bool,
 }
 

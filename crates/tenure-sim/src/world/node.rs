@@ -53,7 +53,7 @@ pub(crate) struct Node {
     pub(crate) clients: BTreeSet<u64>,
     /// Up to which revision a planted bug keeps a client from hearing of a contest.
     pub(crate) muted: BTreeMap<(u64, ElectionName), Revision>,
-    /// It was removed, or its disk is gone: it does not come back.
+    /// The node was removed, or its disk is gone: it does not come back.
     pub(crate) retired: bool,
     pub(crate) stop: Option<String>,
     /// How often in a row it wanted to be woken at once and then applied nothing.

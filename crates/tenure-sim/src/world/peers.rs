@@ -20,7 +20,7 @@ use crate::{
 pub(crate) struct Peer {
     pub(crate) out: Option<u64>,
     pub(crate) accepted: BTreeSet<u64>,
-    /// It dialled this one, and is connected.
+    /// The peer dialled this node, and is connected.
     calls: bool,
     dialling: bool,
     failures: u32,
@@ -44,18 +44,18 @@ fn was_removed(members: &Members, id: NodeId) -> bool {
 }
 
 impl Node {
-    /// Whether it keeps a connection to this one.
+    /// Whether this node keeps a connection to the node `id`.
     fn wants(&self, id: NodeId) -> bool {
         let peer = self.peers.get(&id);
         match &self.members {
             Some(members) if members.iter().len() > 0 => {
                 let votes = |id: NodeId| members.get(id).is_some_and(|m| m.role == Role::Voter);
                 let is_needed = votes(self.id) || votes(id) || peer.is_some_and(|it| it.calls);
-                // It joined while this node was away, and has dialled it.
+                // The peer joined while this node was away, and has dialled this node.
                 let stranger = id >= members.next_id() && peer.is_some();
                 stranger || (members.get(id).is_some() && is_needed)
             }
-            // Those that its contact named, and whoever has dialled it.
+            // The nodes that this node's contact named, and whoever has dialled this node.
             _ => self.acquaintances.contains(&id) || peer.is_some(),
         }
     }
@@ -79,7 +79,7 @@ impl World {
         let others = members.iter().map(|(id, _)| id).filter(|id| *id != node.id);
         let known = others.chain(node.acquaintances.iter().chain(node.peers.keys()).copied());
         let wanted: BTreeSet<NodeId> = known.filter(|id| node.wants(*id)).collect();
-        // Those that were removed are not heard any more, either.
+        // Nodes that were removed are not heard any more, either.
         let removed = node.peers.iter().filter(|(id, _)| was_removed(members, **id));
         let unheard: Vec<u64> =
             removed.flat_map(|(_, peer)| peer.accepted.iter().copied()).collect();
@@ -236,7 +236,8 @@ mod tests {
     use crate::{faults::Faults, world::Setup};
     use tenure_world::Chance;
 
-    /// Its log may never say so: here what the others sent is lost with their connections.
+    /// A node's log may never tell it of its removal: here what the others sent is lost with their
+    /// connections.
     #[test]
     fn a_removed_node_is_refused_by_the_others_and_ends_and_its_clients_leave_it() {
         let (chance, setup) = (Chance::new(1), Setup { observers: 8, ..Setup::plain(4, 3) });

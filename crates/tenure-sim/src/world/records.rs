@@ -36,7 +36,7 @@ const KEYS: usize = 4;
 
 #[derive(Debug)]
 enum OpenQuestion {
-    /// When it was sent first.
+    /// A wish, and when it was first sent.
     Wish(RequestId, Wish, u64),
     Renewal(SessionId, u64),
 }
@@ -140,7 +140,7 @@ impl World {
                 clients.holder.next(self.now, number, election, lease, chance.percent(30))
             }
             0 | 1 if !is_open => {
-                // Its number may be taken again.
+                // The number of a lease may be taken again.
                 clients.lease = SessionId::lease(chance.between(1, 3));
                 clients.holder.begin_anew(0);
                 let (session, ttl) = (clients.lease, self.setup.ttl);

@@ -20,7 +20,8 @@ pub(crate) struct RelayNode {
     clients: BTreeSet<u64>,
     /// The latest change in the world when each open question was sent to the voter.
     asked: BTreeMap<u64, u64>,
-    /// The same for the latest question that a quorum has confirmed: the relay is sure of no more.
+    /// The latest change in the world when the latest question that a quorum has confirmed was
+    /// sent: the relay is sure of no more.
     sure: Revision,
 }
 

@@ -24,7 +24,7 @@ const SHARE: u32 = 30;
 #[derive(Debug)]
 pub(crate) struct Stalls {
     chance: Chance,
-    /// When it is another one.
+    /// When the slow disk is drawn anew.
     next: u64,
 }
 

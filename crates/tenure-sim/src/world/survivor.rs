@@ -67,14 +67,14 @@ mod tests {
     use crate::{faults::Faults, world::Setup};
     use tenure_world::Chance;
 
-    /// The new cluster refused it as one that was removed.
+    /// Regression: the new cluster refused a node that was set up for the lost one, as if removed.
     #[test]
     fn no_node_is_set_up_for_a_cluster_that_is_lost() {
         let (chance, setup) = (Chance::new(1), Setup::plain(3, 3));
         let mut world = World::build(chance, setup, Faults::none(), None, false);
         world.recover().expect("everybody is served");
         let operator = world.operator().expect("there is one");
-        // It reads the answer when the others are gone.
+        // The operator reads the answer when the other nodes are gone.
         world.processes[operator].paused_until = u64::MAX;
         world.add_member();
         world.run_until(world.now + 500 * MS).expect("nothing is wrong");
