@@ -22,7 +22,7 @@ pub(crate) struct Claim {
     pub(crate) record: Record,
     /// The revision that created the key, and the place in the queue then, once they are known.
     pub(crate) joined: Option<Candidacy>,
-    /// It is given up; etcd has not confirmed yet that the key is gone.
+    /// The candidacy is given up; etcd has not confirmed yet that the key is gone.
     leaving: bool,
 }
 
@@ -66,7 +66,7 @@ impl Claims {
     pub(crate) fn of(&mut self, bid: &Bid, keys: &Keys, now: WallTime) -> Claim {
         let at = (bid.election.clone(), bid.session);
         if self.of.get(&at).is_some_and(|claim| claim.leaving) {
-            // Its key may be deleted at any moment.
+            // The key of a candidacy that is given up may be deleted at any moment.
             self.of.remove(&at);
         }
         let claim = self.of.entry(at).or_insert_with(|| {

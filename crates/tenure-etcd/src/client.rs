@@ -311,7 +311,7 @@ fn verdict(status: Status) -> Verdict {
         || message.contains("revision of auth store is old");
     match status.code() {
         _ if login => Verdict::Login,
-        // It has no vote yet, and serves no elections.
+        // The member is a learner: it has no vote yet, and serves no elections.
         _ if message.contains("for learner") => Verdict::Elsewhere(said(&status)),
         Code::ResourceExhausted if message.contains("too many requests") => {
             Verdict::Elsewhere(said(&status))

@@ -39,7 +39,7 @@ impl Keys {
         range(self.0.clone().into_bytes())
     }
 
-    /// The same, of those whose names begin with this.
+    /// First key, and the one after the last, of the elections whose names begin with `prefix`.
     pub(crate) fn beginning(&self, prefix: &str) -> (Vec<u8>, Vec<u8>) {
         range(format!("{}{prefix}", self.0).into_bytes())
     }

@@ -45,8 +45,8 @@ pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError
     open(connect, None).await
 }
 
-/// The same through a channel that knows the members and the certificates. Of the URL only the login and
-/// the settings count; its host names the store in messages.
+/// Like [`connect`], but through a channel that knows the members and the certificates. Of the URL
+/// only the login and the settings count; its host names the store in messages.
 ///
 /// # Errors
 /// As [`connect`].

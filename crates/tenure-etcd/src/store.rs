@@ -130,9 +130,9 @@ impl StoreState {
         stray
     }
 
-    /// The same for all such keys, after some may have been written unseen: without a watch, only a
-    /// look at their elections would find them. etcd's leader, which knows the leases, may be a
-    /// moment behind the other members, so it is asked after a `pause`.
+    /// Deletes all stray keys of this process, after some may have been written unseen: without a
+    /// watch, only a look at their elections would find them. etcd's leader, which knows the
+    /// leases, may be a moment behind the other members, so it is asked after a `pause`.
     pub(crate) async fn delete_strays(self: Arc<Self>, pause: Duration) {
         let leases = self.claims().leases();
         sleep(pause).await;
@@ -159,7 +159,7 @@ impl StoreState {
                     tracing::warn!(%status, "etcd refuses to rid itself of a key of this process");
                     return None;
                 }
-                // That no certificate is trusted is known at once.
+                // An untrusted certificate fails at once: without a pause this loop would spin.
                 Err(Failure::Silent(_) | Failure::Untrusted(_)) => {
                     sleep(self.client.attempt).await;
                 }
@@ -329,7 +329,7 @@ impl StoreState {
         (number(created) == hold.token.get()).then(|| claim.key.clone())
     }
 
-    /// Those whose keys are gone.
+    /// The elections of the holds whose keys are gone.
     async fn lapsed(&self, holds: &[Hold]) -> Result<Vec<ElectionName>, StoreError> {
         let (mut lapsed, mut asked) = (Vec::new(), Vec::new());
         for hold in holds {
@@ -386,8 +386,8 @@ impl StoreState {
         Err(StoreError::Refused { why })
     }
 
-    /// Those that somebody contends for, and those of which a slot was taken: nothing is left of
-    /// others.
+    /// The elections that somebody contends for, and those of which a slot was taken: nothing is
+    /// left of others.
     async fn list(&self, prefix: &str) -> Result<Vec<ElectionName>, StoreError> {
         let (mut key, range_end) = self.keys.beginning(prefix);
         let mut elections = BTreeSet::new();

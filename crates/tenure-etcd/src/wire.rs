@@ -189,7 +189,7 @@ pub(crate) struct ResponseOp {
 /// `CompareTarget.MOD`.
 pub(crate) const MODIFIED: i32 = 2;
 
-/// That a key was last changed at this revision; 0 when it must not be there.
+/// The condition that a key was last changed at this revision; 0 when it must not be there.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Compare {
     #[prost(int32, tag = "2")]

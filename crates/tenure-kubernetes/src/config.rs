@@ -19,7 +19,7 @@ use crate::url::Target;
 /// What of this process says where Kubernetes is.
 #[derive(Debug, Default)]
 pub(crate) struct Surroundings {
-    /// Those of `KUBECONFIG`.
+    /// The files that `KUBECONFIG` lists.
     kubeconfigs: Vec<PathBuf>,
     /// In a pod: the API server's host and port.
     server: Option<(String, String)>,
@@ -50,7 +50,7 @@ pub(crate) enum Source {
 }
 
 impl Source {
-    /// Its content, through a check whose objection follows its name.
+    /// The source's content, passed through `check`. An error begins with the source's name.
     pub(crate) fn read<T>(&self, check: impl Fn(&[u8]) -> Result<T, String>) -> Result<T, String> {
         match self {
             Self::File(path) => {
@@ -76,7 +76,7 @@ pub(crate) struct Plugin {
     pub(crate) arguments: Vec<Secret>,
     pub(crate) variables: Vec<(String, Secret)>,
     pub(crate) version: String,
-    /// What it is told about the cluster, if it wants to be: its own settings there.
+    /// The plugin's own settings at the cluster, if it wants to be told about the cluster.
     pub(crate) cluster_settings: Option<Json>,
     pub(crate) install_hint: Option<String>,
 }

@@ -126,7 +126,7 @@ async fn speak(
 ) -> Result<Connection, StoreError> {
     let (connection, driver) =
         http1::handshake(TokioIo::new(stream)).await.map_err(|it| silent(&it))?;
-    // It ends when the connection, or the answer that is being read, is dropped.
+    // The driver ends when the connection, or the answer that is being read, is dropped.
     tokio::spawn(driver);
     Ok(connection)
 }

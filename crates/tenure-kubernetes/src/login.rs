@@ -135,7 +135,8 @@ async fn run(plugin: &Plugin, access: &Access) -> Result<Json, String> {
     command.args(plugin.arguments.iter().map(|argument| argument.expose()));
     command.envs(plugin.variables.iter().map(|(name, value)| (name, value.expose())));
     command.env("KUBERNETES_EXEC_INFO", about.to_string()).kill_on_drop(true);
-    // Its complaints are for the user, as with kubectl; in a message of ours they could carry secrets far.
+    // The plugin's complaints go to the user, as with kubectl; in a message of ours they could
+    // carry secrets far.
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit());
     let mut child = command.spawn().map_err(|error| {
         let hint = plugin.install_hint.as_deref().unwrap_or("install it, or mend the kubeconfig");

@@ -169,7 +169,7 @@ impl Backend for Kubernetes {
         let ends = stream::iter(elections)
             .map(move |(_, election)| self.end(session, election, None, None));
         Box::pin(async move {
-            // One that is refused is no reason to keep the others.
+            // A release that is refused is no reason to keep the other elections.
             let ended: Vec<_> = ends.buffer_unordered(AT_ONCE).collect().await;
             ended.into_iter().try_for_each(answered)
         })

@@ -39,9 +39,9 @@ pub(crate) enum Roots {
 /// One server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Endpoint {
-    /// Its name, or the directory of its socket.
+    /// The server's name, or the directory of its socket.
     pub(crate) host: Option<String>,
-    /// Its address, when the name is not to be looked up.
+    /// The server's address, when the name is not to be looked up.
     pub(crate) address: Option<IpAddr>,
     pub(crate) port: u16,
 }
@@ -239,7 +239,7 @@ impl Address {
         ways.iter().map(way).collect()
     }
 
-    /// One that is not in the URL.
+    /// A password that is not in the URL: from `PGPASSWORD`, or from the password file.
     fn password(&self, endpoint: &Endpoint) -> Option<String> {
         if let Ok(password) = env::var("PGPASSWORD") {
             return Some(password);

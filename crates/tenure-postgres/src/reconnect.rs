@@ -38,7 +38,7 @@ struct State {
     failure: Option<Failure>,
 }
 
-/// It could not be connected, and is not tried again for a while.
+/// An attempt to connect that failed; no other is made for a while.
 #[derive(Debug)]
 struct Failure {
     rest: Duration,

@@ -37,7 +37,7 @@ const LINE: [(&str, &str); 5] = [
 const COLUMNS: &str = "SELECT attname::text AS name, format_type(atttypid, atttypmod) AS type \
      FROM pg_attribute WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped";
 
-/// What it takes to lead, and to look.
+/// The privileges that it takes to lead, and to look.
 const LEAD: &str = "SELECT, INSERT, UPDATE";
 const LOOK: &str = "SELECT";
 

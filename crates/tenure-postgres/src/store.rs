@@ -238,7 +238,7 @@ impl StoreState {
         successor: Option<CandidateId>,
     ) -> Result<bool, StoreError> {
         let successor = successor.as_ref().map(CandidateId::as_str);
-        // One that does not come is not waited for longer than half a lease.
+        // A successor that does not come is not waited for longer than half a lease.
         let first = millis(hold.ttl) / 2;
         let names = vec![hold.election.as_str()];
         // The hint follows at once and in a transaction of its own: inside the release it would

@@ -35,13 +35,13 @@ fn is_going(code: &SqlState) -> bool {
     matches!(code.code().get(..2), Some("08" | "57")) && *code != SqlState::QUERY_CANCELED
 }
 
-/// Whether it was refused only because another transaction came at the same time.
+/// Whether a statement was refused only because another transaction came at the same time.
 pub(crate) fn is_collision(error: &Error) -> bool {
     let codes = [&SqlState::T_R_SERIALIZATION_FAILURE, &SqlState::T_R_DEADLOCK_DETECTED];
     error.code().is_some_and(|code| codes.contains(&code))
 }
 
-/// Whether it may be another matter with encryption, or without: the handshake failed, or
+/// Whether connecting may succeed with encryption, or without: the handshake failed, or
 /// `pg_hba.conf` lets only the other kind in.
 pub(crate) fn is_about_encryption(error: &Error) -> bool {
     match error.code() {
@@ -82,7 +82,7 @@ pub(crate) fn of_statement(error: &Error) -> StoreError {
     }
 }
 
-/// Why it cannot be connected.
+/// Why the server cannot be connected to.
 pub(crate) fn of_connecting(error: &Error, store: String) -> ConnectError {
     let why = chain(error);
     let Some(code) = error.code() else {

@@ -35,7 +35,7 @@ impl Keys {
         format!("{}lease:{election}", self.tag)
     }
 
-    /// Its last token: never expires.
+    /// An election's last token: never expires.
     pub(crate) fn record(&self, election: &ElectionName) -> String {
         format!("{}record:{election}", self.tag)
     }

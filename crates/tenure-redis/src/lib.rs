@@ -49,8 +49,8 @@ pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError
     open(connect, Location::parse(&connect.url)?, None).await
 }
 
-/// The same with a client that knows the server, the database, the login and the certificates. Of the
-/// URL only the settings count.
+/// Like [`connect`], but with a client that knows the server, the database, the login and the
+/// certificates. Of the URL only the settings count.
 ///
 /// # Errors
 /// As [`connect`].

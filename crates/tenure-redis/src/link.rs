@@ -92,7 +92,7 @@ impl Link {
     pub(crate) async fn live(&self) -> Result<Arc<Connection>, StoreError> {
         let mut state = self.state.clone();
         let live = state.wait_for(|state| matches!(state, State::Live(_)));
-        // Whether it came or not is told by what is there now.
+        // The result is not needed: `present` tells whether a connection came.
         let _ = tokio::time::timeout(self.patience(), live).await;
         self.present()
     }

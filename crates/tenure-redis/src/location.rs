@@ -42,7 +42,7 @@ impl fmt::Display for Address {
 pub(crate) struct Login {
     pub(crate) user: Option<String>,
     pub(crate) password: Secret,
-    /// It was written without a colon, so it may have been meant as a user.
+    /// The login was written without a colon, so the password may have been meant as a user.
     pub(crate) is_one_word: bool,
 }
 

@@ -31,9 +31,9 @@ impl ElectionState {
 /// Whether this is still the start of the server that was talked to, and what it did.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Verdict<T> {
-    /// It is another one.
+    /// The script met another start of the server.
     Moved,
-    /// Too early to say who holds it.
+    /// Too early to say who holds the election.
     Quiet,
     /// Others have longer leases than the asker knows of.
     Shorter(Duration),

@@ -45,7 +45,7 @@ pub(crate) struct Sentinels {
     configured: Vec<Address>,
     name: String,
     door: Arc<Door>,
-    /// Their own login, and that of the servers.
+    /// The login of the sentinels, and that of the servers.
     logins: (Option<Login>, Option<Login>),
     patience: Duration,
     /// All that are known, by their own ids: a majority is one of these.
@@ -342,7 +342,7 @@ mod tests {
         let found = everybody(&answers).unwrap();
         assert_eq!(found.keys().collect::<Vec<_>>(), ["s1", "s2", "s3"]);
         assert_eq!(found["s1"], place(91));
-        // It alone answers, by two names: still one of three.
+        // One sentinel alone answers, by two names: still one of three.
         let twice = [(None, place(91), all(&[2, 3])), (None, place(1), all(&[2, 3]))];
         assert_eq!(everybody(&twice).unwrap().len(), 3);
         // Two are new to it, and none is where it was reached.

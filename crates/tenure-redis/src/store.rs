@@ -129,9 +129,10 @@ impl Store {
         Ok(lapsed)
     }
 
-    /// The same, and when it is slow also by another connection: after a network has stood still, the kernel sends
-    /// again on the old one only seconds later. That one leads to the same start of the server, so it is no more than
-    /// a packet that was late.
+    /// Like [`Self::renew`], and when that is slow also by another connection: after a network has
+    /// stood still, the kernel sends again on the old one only seconds later. The other connection
+    /// leads to the same start of the server, so its renewal is no more than a packet that was
+    /// late.
     async fn renew_either_way(
         &self,
         session: SessionId,
@@ -293,7 +294,7 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The same words each time, so that they are told once.
+/// The refusal while a server elects nobody. Its words never vary, so that they are told once.
 fn quiet(live: &Connection) -> StoreError {
     let why = format!(
         "Redis at {} was started, promoted or flushed lately: it elects no leader until the \

@@ -171,7 +171,7 @@ pub(crate) fn understood(error: &RedisError) -> (Trouble, bool) {
         return (Trouble::unusable(NAMELESS), true);
     }
     if ["unknown command", "Unknown Redis command"].iter().any(|words| said.contains(words)) {
-        // What it was called with follows: a whole script, perhaps.
+        // The command's arguments follow in the error, and are cut off: a whole script, perhaps.
         let said = said.split(", with args").next().unwrap_or_default();
         let why = format!(
             "a command that elections need is renamed or switched off there (rename-command): \
@@ -220,7 +220,7 @@ pub(crate) fn talks(error: &RedisError) -> bool {
         && !speaks_of(&said(error), "DENIED")
 }
 
-/// Whether it would let somebody else in.
+/// Whether the server refuses for want of a right login, and so would let somebody else in.
 pub(crate) fn wants_login(error: &RedisError) -> bool {
     let said = said(error);
     matches!(error.kind(), ErrorKind::AuthenticationFailed)
@@ -252,7 +252,7 @@ mod tests {
         answer.extract_error().unwrap_err()
     }
 
-    /// It was taken for a server that is away, and waited for.
+    /// Regression: a missing certificate was taken for a server that is away, and waited for.
     #[test]
     fn a_certificate_that_is_missing_is_not_waited_for() {
         for (said, kind, next) in [

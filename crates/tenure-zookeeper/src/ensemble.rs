@@ -44,7 +44,7 @@ struct OpenSession {
     client: Client,
     /// When its renewal was last asked for.
     renewed: Instant,
-    /// Its server is the only one.
+    /// The session's server is the only one.
     alone: bool,
 }
 
@@ -256,7 +256,7 @@ impl Ensemble {
         open.map(|open| open.client.clone()).ok_or(StoreError::NoSession { session })
     }
 
-    /// The same, for a renewal.
+    /// Like [`Self::client`], and notes that a renewal was asked for.
     pub(crate) fn renewed(&self, session: SessionId) -> Result<Client, StoreError> {
         if let Some(open) = lock(&self.sessions).get_mut(&session) {
             open.renewed = Instant::now();

@@ -40,9 +40,9 @@ impl SessionLimits {
 /// Why a server grants no session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Trouble {
-    /// It may do so later.
+    /// The server may grant a session later.
     Away(String),
-    /// It never will.
+    /// The server will never grant a session.
     NotZooKeeper(String),
 }
 

@@ -81,7 +81,7 @@ impl ZooKeeper {
         lock(&self.followed).contains(election)
     }
 
-    /// Those that somebody contends for, or did lately, and those of which a slot was taken.
+    /// Elections that somebody contends for, or did lately, and those of which a slot was taken.
     async fn list(&self, prefix: &str) -> Result<Vec<ElectionName>, StoreError> {
         let client = self.ensemble.reader().await?;
         let mut elections = BTreeSet::new();
@@ -162,7 +162,7 @@ impl ZooKeeper {
         }
     }
 
-    /// Those whose nodes are gone, or somebody else's.
+    /// The elections of the holds whose nodes are gone, or somebody else's.
     async fn lapsed(
         &self,
         client: &Client,
