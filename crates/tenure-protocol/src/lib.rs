@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`wire`] | the messages |
 //! | [`line`](mod@line) | the end of a process that contends |
+//! | [`requests`] | questions that are sent again until they are answered |
 //! | `server` | the end of a node: a voter or a relay; behind the default feature of that name |
 //!
 //! Real processes, the simulator and the lab all run these machines. A shell gives them frames and
@@ -12,9 +13,9 @@
 //! **Invariant:** no clock, no randomness, no socket and no async runtime in this crate's tree.
 
 pub mod line;
-// Only a relay needs some of it.
+// Only a relay needs some of its functions.
 #[cfg_attr(not(feature = "server"), allow(dead_code))]
-mod requests;
+pub mod requests;
 #[cfg(feature = "server")]
 pub mod server;
 pub mod wire;

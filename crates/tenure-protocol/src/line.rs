@@ -16,14 +16,12 @@ use tenure_core::{
 use tenure_replica::Wish;
 
 use crate::{
-    requests::{Request, Requests},
+    requests::{RETRY, Request, Requests},
     wire::{ClientFrame, Interest, Question, Reply},
 };
 
 /// Elections that one frame subscribes to: names have at most a few hundred bytes.
 const IN_ONE_FRAME: usize = 256;
-/// A node that could not answer, or had no room, is asked again after this long.
-const RETRY: Duration = Duration::from_millis(100);
 /// Hand-overs that leave together when the session is closed. Each names its token, so a late copy
 /// changes nothing. With what is under way, they are fewer than the way to a node in the same process
 /// holds: the end of the session follows at once.
@@ -243,7 +241,7 @@ impl Line {
             }
             Reply::Denied { .. } => return None,
             _ => {
-                self.requests.send_at(number, now + RETRY);
+                self.requests.retry(number, now);
                 return None;
             }
         };

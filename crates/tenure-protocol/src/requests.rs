@@ -1,8 +1,8 @@
 //! Questions that are sent again until they are answered.
 //!
-//! A contender's wishes wait here, and so does all that a relay passes on. Every question leaves
-//! again, unchanged, on the next connection. Of campaigns, and of resignations and their like, only
-//! a window is under way: behind ten thousand of them a renewal would come too late.
+//! A contender's wishes wait here, all that a relay passes on, and the one-off calls of a client.
+//! Every question leaves again, unchanged, on the next connection. Of campaigns, and of resignations
+//! and their like, only a window is under way: behind ten thousand a renewal would come too late.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -17,25 +17,28 @@ use crate::wire::{ClientFrame, Question};
 const REPEAT: Duration = Duration::from_secs(1);
 /// The pause doubles up to this: a quorum that is late because it has much to do gets no more to do.
 const REPEAT_LATEST: Duration = Duration::from_secs(8);
+/// A node that could not answer, or had no room, is asked again after this long.
+pub(crate) const RETRY: Duration = Duration::from_millis(100);
 /// The widest window of a contender. The ledger remembers the answers to two full windows.
 const WINDOW: usize = 64;
-/// Its window for campaigns at first: a thousand processes may begin together.
+/// A contender's window for campaigns at first: a thousand processes may begin together.
 const FIRST_WINDOW: usize = 8;
-/// Its window however late the answers are.
+/// A contender's window however late the answers are.
 const LEAST_WINDOW: usize = 4;
 /// The window of a relay for the campaigns of all its processes.
 pub(crate) const RELAY_WINDOW: usize = 1024;
 
 /// A question without an answer.
 #[derive(Debug)]
-pub(crate) struct Request<T> {
-    pub(crate) question: Question,
+pub struct Request<T> {
+    /// What is asked.
+    pub question: Question,
     /// Who waits for the answer.
-    pub(crate) owner: T,
-    /// It was under way when a connection ended, so a node may have carried it out.
+    pub owner: T,
+    /// The question was under way when a connection ended, so a node may have carried it out.
     pub(crate) is_doubtful: bool,
     state: State,
-    /// When it left first on the present connection, and the last pause before its repetition.
+    /// When the question left first on this connection, and the last pause before its repetition.
     sent: Option<(Moment, Duration)>,
 }
 
@@ -51,12 +54,12 @@ impl<T> Request<T> {
         matches!(self.command(), Some(Command::Campaign { .. }))
     }
 
-    /// Whether it waits for room in its window, and so has never left.
+    /// Whether the request waits for room in its window, and so has never left.
     pub(crate) fn is_held_back(&self) -> bool {
         self.state == State::HeldBack
     }
 
-    /// Which window it needs room in. What concerns the session itself, its end above all, needs none.
+    /// The window that the request needs room in; none for the session itself, above all its end.
     fn window(&self) -> Option<usize> {
         match self.command()? {
             Command::Campaign { .. } => Some(0),
@@ -72,9 +75,9 @@ impl<T> Request<T> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     HeldBack,
-    /// It leaves at this moment, for the first time or again.
+    /// The request leaves at this moment, for the first time or again.
     Due(Moment),
-    /// It leaves again only on the next connection.
+    /// The request leaves again only on the next connection.
     Sent,
 }
 
@@ -116,7 +119,7 @@ impl Window {
 
 /// The open questions of one client.
 #[derive(Debug)]
-pub(crate) struct Requests<T> {
+pub struct Requests<T> {
     /// By the numbers of their frames, so the oldest is the first.
     open: BTreeMap<u64, Request<T>>,
     schedule: BTreeSet<(Moment, u64)>,
@@ -140,6 +143,12 @@ impl<T> Requests<T> {
         Self::new([RELAY_WINDOW, usize::MAX].map(|room| Window::new(room, (room, room))), false)
     }
 
+    /// For one-off calls. Each has a caller that waits, so none is held back.
+    #[must_use]
+    pub fn of_callers() -> Self {
+        Self::new([usize::MAX; 2].map(|room| Window::new(room, (room, room))), false)
+    }
+
     fn new(windows: [Window; 2], repeats: bool) -> Self {
         let (open, schedule) = Default::default();
         Self { open, schedule, windows, repeats, took: Duration::ZERO, last_number: 0 }
@@ -151,12 +160,25 @@ impl<T> Requests<T> {
         self.last_number
     }
 
-    pub(crate) fn get(&self, number: u64) -> Option<&Request<T>> {
+    /// The open request whose frame has this number.
+    #[must_use]
+    pub fn get(&self, number: u64) -> Option<&Request<T>> {
         self.open.get(&number)
     }
 
-    /// All of them with their numbers, the oldest first.
-    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (u64, &Request<T>)> {
+    /// Who waits for the request with this number.
+    pub fn owner(&mut self, number: u64) -> Option<&mut T> {
+        self.open.get_mut(&number).map(|request| &mut request.owner)
+    }
+
+    /// All who wait.
+    pub fn owners(&mut self) -> impl Iterator<Item = &mut T> {
+        self.open.values_mut().map(|request| &mut request.owner)
+    }
+
+    /// All open requests with their numbers, the oldest first.
+    #[must_use]
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = (u64, &Request<T>)> {
         self.open.iter().map(|(number, request)| (*number, request))
     }
 
@@ -164,7 +186,8 @@ impl<T> Requests<T> {
         self.open.into_values()
     }
 
-    pub(crate) fn add(&mut self, question: Question, owner: T, now: Moment) {
+    /// A question leaves from this moment on, as soon as its window has room.
+    pub fn add(&mut self, question: Question, owner: T, now: Moment) {
         let state = State::HeldBack;
         let request = Request { question, owner, is_doubtful: false, state, sent: None };
         let (number, window) = (self.number(), request.window());
@@ -200,8 +223,13 @@ impl<T> Requests<T> {
         self.schedule.insert((at, number));
     }
 
+    /// The node could not answer a request, or take it: the request leaves again after a pause.
+    pub fn retry(&mut self, number: u64, now: Moment) {
+        self.send_at(number, now + RETRY);
+    }
+
     /// The next frame that must leave now.
-    pub(crate) fn next_due(&mut self, now: Moment) -> Option<ClientFrame> {
+    pub fn next_due(&mut self, now: Moment) -> Option<ClientFrame> {
         self.next_deadline().filter(|due| *due <= now)?;
         let (_, number) = self.schedule.pop_first()?;
         let request = self.open.get_mut(&number)?;
@@ -218,12 +246,14 @@ impl<T> Requests<T> {
         Some(frame)
     }
 
-    pub(crate) fn next_deadline(&self) -> Option<Moment> {
+    /// When the next frame must leave.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Moment> {
         self.schedule.first().map(|(at, _)| *at)
     }
 
     /// The node has answered. Gives the request, unless a copy of it was answered before.
-    pub(crate) fn answered(&mut self, number: u64, now: Moment) -> Option<Request<T>> {
+    pub fn answered(&mut self, number: u64, now: Moment) -> Option<Request<T>> {
         let request = self.open.get(&number)?;
         self.took = request.sent.map_or(Duration::ZERO, |(first, _)| now.since(first));
         if let Some(window) = request.window() {
@@ -233,7 +263,7 @@ impl<T> Requests<T> {
     }
 
     /// Nobody waits for this answer any more.
-    pub(crate) fn remove(&mut self, number: u64, now: Moment) -> Option<Request<T>> {
+    pub fn remove(&mut self, number: u64, now: Moment) -> Option<Request<T>> {
         let request = self.open.remove(&number)?;
         if let State::Due(at) = request.state {
             self.schedule.remove(&(at, number));
@@ -245,12 +275,15 @@ impl<T> Requests<T> {
         Some(request)
     }
 
-    /// The same for all of these.
-    pub(crate) fn forget(&mut self, is_over: impl Fn(&Request<T>) -> bool, now: Moment) {
+    /// Removes all requests that are over, and gives them.
+    pub fn forget(
+        &mut self,
+        is_over: impl Fn(&Request<T>) -> bool,
+        now: Moment,
+    ) -> Vec<Request<T>> {
         let over = self.iter().filter(|(_, request)| is_over(request)).map(|(number, _)| number);
-        for number in over.collect::<Vec<_>>() {
-            self.remove(number, now);
-        }
+        let over: Vec<_> = over.collect();
+        over.into_iter().filter_map(|number| self.remove(number, now)).collect()
     }
 
     /// A connection has ended, and with it the answers to what was under way.
@@ -262,7 +295,7 @@ impl<T> Requests<T> {
 
     /// Another node is connected: all that was under way leaves again. Each request gets a new number,
     /// because a copy may have reached that node ahead of the subscriptions that it must follow.
-    pub(crate) fn connected(&mut self, now: Moment) {
+    pub fn connected(&mut self, now: Moment) {
         self.schedule.clear();
         self.windows.iter_mut().for_each(|window| window.held_back.clear());
         for mut request in std::mem::take(&mut self.open).into_values() {

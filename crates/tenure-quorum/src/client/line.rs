@@ -1,22 +1,22 @@
 //! One connection with one node, over a socket or within the process.
 
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use tenure_core::{ClusterId, Incarnation, NodeId, NodeName};
 use tokio::sync::mpsc;
 
-use super::{ClientError, Endpoint};
+use super::ClientError;
 use crate::{
     transport::{
         Distance, LocalClient,
         conn::Stream,
         framing::{FrameError, FrameReader, Packet, Patience},
-        handshake::{Connection, DialError, Dialling, Target, dial},
+        handshake::Connection,
         outbox::{Bound, Outbox},
         term::Term,
         this_host,
     },
-    wire::{ClientFrame, Hello, Host, MAX_CLIENT_FRAME, NodeFrame, Welcome},
+    wire::{ClientFrame, Host, MAX_CLIENT_FRAME, NodeFrame, Welcome},
 };
 
 /// What may wait to be sent.
@@ -27,15 +27,15 @@ const PATIENCE: Patience = Patience::Whole(Duration::from_secs(10));
 /// The node that a client is connected with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Connected {
-    /// Its cluster.
+    /// The node's cluster.
     pub cluster: ClusterId,
-    /// Its id.
+    /// The node's id.
     pub id: NodeId,
-    /// Its name.
+    /// The node's name.
     pub name: NodeName,
     /// This start of its process.
     pub incarnation: Incarnation,
-    /// Whether it is reached over its unix socket, so that it can hold our pidfd.
+    /// Whether the node is reached over its unix socket, so that it can hold our pidfd.
     pub local: bool,
 }
 
@@ -119,8 +119,6 @@ pub(super) struct Line {
     pub(super) forgets: bool,
     /// How many the node served when this connection was made.
     pub(super) clients: u32,
-    /// Other nodes on this machine, by their addresses.
-    pub(super) near: BTreeMap<String, PathBuf>,
     /// How far away the node is.
     pub(super) distance: Distance,
     /// When to connect anew, if certificates were shown.
@@ -131,12 +129,10 @@ impl Line {
     /// `host` is what this process says of itself.
     pub(super) fn over_socket(dialled: Connection, host: &Host) -> Self {
         let Connection { conn, mut reader, welcome, .. } = dialled;
-        // One that shows its death to nobody hides where it is.
+        // A process that shows its death to nobody hides where it is.
         let hidden = host.boot.is_empty().then(this_host);
         let distance = Distance::between(&welcome.host, hidden.as_ref().unwrap_or(host));
-        let Welcome { cluster, id, name, incarnation, clients, forgets, near, .. } = welcome;
-        let near =
-            near.into_iter().map(|(address, socket)| (address, PathBuf::from(socket))).collect();
+        let Welcome { cluster, id, name, incarnation, clients, forgets, .. } = welcome;
         let about = Connected { cluster, id, name, incarnation, local: conn.is_unix() };
         let term = conn.ends().map(Term::before);
         reader.expect(MAX_CLIENT_FRAME, PATIENCE);
@@ -144,17 +140,17 @@ impl Line {
         let socket = Socket { reader, outbox: outbox.clone() };
         let incoming = Incoming::Socket(Box::new(socket));
         let (to, about) = (LineSender::Socket(outbox), Some(about));
-        Self { incoming, to, about, forgets, clients, near, distance, term }
+        Self { incoming, to, about, forgets, clients, distance, term }
     }
 
     pub(super) fn within(local: LocalClient) -> Self {
         let incoming = Incoming::Here(local.frames);
         let to = LineSender::Here(local.questions);
-        let (near, distance, term) = (BTreeMap::new(), Distance::Here, None);
-        Self { incoming, to, about: None, forgets: true, clients: 1, near, distance, term }
+        let (distance, term) = (Distance::Here, None);
+        Self { incoming, to, about: None, forgets: true, clients: 1, distance, term }
     }
 
-    /// The same, to a node that was away: the users of this connection must begin again.
+    /// A line to the node in this process, which was away: the users of this connection must begin again.
     pub(super) fn home(local: LocalClient, about: Connected) -> Self {
         let mut line = Self::within(local);
         line.about = Some(about);
@@ -190,25 +186,4 @@ impl Drop for Line {
             socket.outbox.close();
         }
     }
-}
-
-/// Dials an endpoint, to be served there.
-pub(super) async fn connect(
-    endpoint: &Endpoint,
-    hello: &Hello,
-    how: &Dialling,
-) -> Result<Line, DialError> {
-    let target = match endpoint {
-        Endpoint::Tcp(address) => Target::Tcp(address),
-        Endpoint::Unix(path) => Target::Unix(path),
-    };
-    reach(target, hello, how).await
-}
-
-pub(super) async fn reach(
-    target: Target<'_>,
-    hello: &Hello,
-    how: &Dialling,
-) -> Result<Line, DialError> {
-    dial(target, hello, how).await.map(|dialled| Line::over_socket(dialled, &hello.host))
 }

@@ -1,13 +1,12 @@
 //! The client of a quorum: asks, wishes and watches, whichever node is alive.
 //!
-//! A [`Client`] keeps one connection. When it breaks, or when the node falls silent, the next
-//! endpoint is tried at once, and with growing pauses after all have failed. On the machine of
-//! a node it goes over to the node's unix socket, so that the node holds its pidfd and can
-//! prove its death.
+//! A [`Client`] keeps one connection. When that breaks, or the node falls silent, `finder.rs` looks
+//! for another node. On the machine of a node the client goes over to the node's unix socket, so that
+//! the node holds its pidfd and can prove its death.
 //!
-//! Several addresses are first asked for their cluster (`survey.rs`): two clusters behind one URL
-//! would be two leaders. The answers also tell which node is on this machine; that one is
-//! preferred, and gone back to when it returns (`errand.rs`).
+//! Several addresses are first asked for their cluster: two clusters behind one URL would be two
+//! leaders. The answers also tell which node is on this machine; the client prefers that one, and
+//! goes back to it when it returns.
 //!
 //! - [`Client::ask`] and [`Client::wish`] repeat the *same* request over reconnects until it is
 //!   answered or its time is up. A wish without an answer is [`ClientError::Unknown`], never
@@ -21,17 +20,14 @@
 
 mod endpoint;
 mod engine;
-mod errand;
 mod error;
+mod finder;
 mod leader;
 mod line;
 mod orders;
 mod pending;
-mod phase;
 mod read;
-mod route;
 mod silence;
-mod survey;
 #[cfg(test)]
 mod tests;
 mod watch;
@@ -71,10 +67,11 @@ use crate::{
     },
 };
 use engine::Engine;
+use finder::{Finder, Seeker};
 use line::{Line, LineSender};
 use orders::Order;
-use pending::{OWN_NUMBERS, OpenQuestion};
-use route::Route;
+use pending::{Caller, OWN_NUMBERS};
+use silence::Silence;
 use watch::Scope;
 
 /// Raw events that may wait for their reader.
@@ -145,7 +142,7 @@ pub enum ClientEvent {
     Refused {
         /// Why, in words.
         why: String,
-        /// Whether they speak the same version: then no other program would help.
+        /// Whether the nodes speak the same version: then no other program would help.
         outside: bool,
     },
     /// An answer to a posted question, or a push (also of elections that only another user of this
@@ -158,7 +155,7 @@ pub enum ClientEvent {
 pub enum Renewal {
     /// A quorum counts it as alive from some moment after the question was sent.
     Renewed,
-    /// It is not open: whatever it held is lost.
+    /// The session is not open: whatever it held is lost.
     Gone,
 }
 
@@ -193,6 +190,11 @@ impl ClientState {
     fn detach(&self) {
         let mut present = self.present();
         (present.to, present.about) = (None, None);
+    }
+
+    fn why(&self) -> String {
+        let why = self.present().why.clone();
+        if why.is_empty() { String::from("still connecting") } else { why }
     }
 
     fn set_why(&self, why: &str) {
@@ -258,21 +260,23 @@ impl Client {
         };
         let (client, orders) = Self::new(process, options.timeout);
         let (first, connected) = oneshot::channel();
-        let mut route = Self::route(endpoints, dialler, process, options);
-        if !voters.is_empty() {
-            route.learn(voters);
-        }
-        let engine = Engine::remote(client.shared.clone(), orders, route, options.silence, first);
+        let seeker = if dialler == Dialler::Client { Seeker::Client } else { Seeker::Relay };
+        let mut finder = Self::finder(seeker, endpoints, dialler, process, options);
+        finder.learn(voters);
+        // A relay asks for something all the time, and says when an answer is late.
+        let silence = Silence::new(options.silence, seeker == Seeker::Client);
+        let engine = Engine::new(client.shared.clone(), orders, Some(finder), silence, Some(first));
         tokio::spawn(engine.run());
         Ok((client, connected))
     }
 
-    fn route(
+    fn finder(
+        seeker: Seeker,
         endpoints: Vec<Endpoint>,
         dialler: Dialler,
         process: Incarnation,
         options: &ClientOptions,
-    ) -> Route {
+    ) -> Finder {
         let ClientOptions { cluster, silence, attempt, local_proof, .. } = *options;
         let hello = Hello {
             protocol: PROTOCOL,
@@ -288,7 +292,7 @@ impl Client {
         let credentials = options.credentials.clone();
         let silence = silence * 4;
         let how = Dialling { deadline: attempt, silence, local_proof, credentials, turn: 0 };
-        Route::new(endpoints, options.preference, hello, how)
+        Finder::new(seeker, endpoints, options.preference, hello, how)
     }
 
     /// A client of a node in the same process, without a socket: one end of
@@ -300,7 +304,7 @@ impl Client {
         Self::served(end, &ClientOptions::default(), None)
     }
 
-    /// The same, and when that node stops, through these others until [`Client::come_home`].
+    /// Like [`Client::local`], and when that node stops, through these others until [`Client::come_home`].
     ///
     /// # Errors
     /// [`ClientError::NoEndpoint`].
@@ -312,25 +316,26 @@ impl Client {
         if others.is_empty() {
             return Err(ClientError::NoEndpoint);
         }
-        let route = Self::route(others, Dialler::Client, end.process, options);
-        Ok(Self::served(end, options, Some(route)))
+        let finder = Self::finder(Seeker::Client, others, Dialler::Client, end.process, options);
+        Ok(Self::served(end, options, Some(finder)))
     }
 
-    /// The same, and when that node has stopped, through the one that is started after it with the
+    /// Like [`Client::local`], and when that node has stopped, through the next one that has the
     /// same socket file. A program that shows what this node says asks no other node.
     #[must_use]
     pub fn local_again(end: LocalClient, file: PathBuf, cluster: ClusterId) -> Self {
         let options = ClientOptions { cluster: Some(cluster), ..ClientOptions::default() };
         let endpoints = vec![Endpoint::Unix(file)];
-        let route = Self::route(endpoints, Dialler::Client, end.process, &options).alone();
-        Self::served(end, &options, Some(route))
+        let finder =
+            Self::finder(Seeker::Mirror, endpoints, Dialler::Client, end.process, &options);
+        Self::served(end, &options, Some(finder))
     }
 
-    fn served(end: LocalClient, options: &ClientOptions, route: Option<Route>) -> Self {
+    fn served(end: LocalClient, options: &ClientOptions, finder: Option<Finder>) -> Self {
         let (client, orders) = Self::new(end.process, options.timeout);
-        let line = Line::within(end);
-        client.shared.attach(&line);
-        let engine = Engine::within(client.shared.clone(), orders, line, options.silence, route);
+        let silence = Silence::new(options.silence, true);
+        let mut engine = Engine::new(client.shared.clone(), orders, finder, silence, None);
+        engine.begin_with(Line::within(end));
         tokio::spawn(engine.run());
         client
     }
@@ -348,7 +353,7 @@ impl Client {
         (Self { shared, orders, timeout }, ordered)
     }
 
-    /// The same connection with another time for each question.
+    /// A handle of this connection with another time for each question.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { timeout, ..self.clone() }
@@ -370,8 +375,7 @@ impl Client {
     /// Why there was no connection when there was none last, in words.
     #[must_use]
     pub fn why_lost(&self) -> String {
-        let why = self.shared.present().why.clone();
-        if why.is_empty() { String::from("still connecting") } else { why }
+        self.shared.why()
     }
 
     /// Asks one question, again after each reconnect, except [`Question::TransferQuorum`],
@@ -394,8 +398,8 @@ impl Client {
 
     async fn ask_once(&self, question: Question) -> Result<Reply, ClientError> {
         let (answer, answered) = oneshot::channel();
-        let open = OpenQuestion::new(question, self.timeout, answer);
-        self.orders.send(Order::Ask(Box::new(open))).map_err(|_| ClientError::Stopped)?;
+        let order = Order::Ask(Box::new(question), Caller::new(self.timeout, answer));
+        self.orders.send(order).map_err(|_| ClientError::Stopped)?;
         answered.await.map_err(|_| ClientError::Stopped)?
     }
 
@@ -507,7 +511,7 @@ impl Client {
         self.way(&frame)?.send(frame)
     }
 
-    /// The same, and the frame waits for [`Client::flush`], so that several leave with one write.
+    /// Like [`Client::post`], but the frame waits for [`Client::flush`]: several leave in one write.
     pub(crate) fn queue(&self, frame: ClientFrame) -> Result<(), ClientError> {
         self.way(&frame)?.queue(frame)
     }
@@ -531,7 +535,7 @@ impl Client {
             (present.to.clone(), present.forgets)
         };
         match to {
-            // It would end the connection.
+            // An older node would end the connection.
             Some(_) if !forgets && matches!(frame.question, Question::Unsubscribe { .. }) => {
                 let why = String::from("this node is older, and does not forget what is watched");
                 Err(ClientError::Refused { why })

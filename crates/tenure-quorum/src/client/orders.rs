@@ -5,24 +5,24 @@ use tokio::sync::{mpsc, oneshot};
 use super::{
     ClientEvent,
     line::Connected,
-    pending::OpenQuestion,
+    pending::Caller,
     watch::{Scope, Watch},
 };
-use crate::transport::LocalClient;
+use crate::{transport::LocalClient, wire::Question};
 
 /// From the handles of a client to its task.
 #[derive(Debug)]
 pub(super) enum Order {
-    Ask(Box<OpenQuestion>),
+    Ask(Box<Question>, Caller),
     Watch(Scope, oneshot::Sender<Watch>),
     SubscribeRaw(mpsc::Sender<ClientEvent>),
-    /// An answer is late.
+    /// An answer is late; a leadership depends on it if the client `hurries`.
     Late {
         hurries: bool,
     },
-    /// One has come.
+    /// An answer has come.
     Answered,
-    /// Whoever has lost its node cannot wait for its turn.
+    /// The client has lost its node, and cannot wait for its turn.
     Hurry,
     /// The node in this process serves again.
     Home(LocalClient, Connected),

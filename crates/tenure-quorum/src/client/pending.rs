@@ -1,204 +1,177 @@
-//! Questions that wait for their answers.
+//! One-off calls of a client: who waits for which answer, and until when.
+//!
+//! [`Requests`] sends them again. What is added here is the end: a call has a deadline, and its error
+//! says whether it may have been carried out.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
+use tenure_core::Moment;
+use tenure_protocol::requests::{Request, Requests};
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{ClientError, line::LineSender};
-use crate::{
-    transport::backoff::jittered,
-    wire::{ClientFrame, Question, Reply},
-};
+use crate::wire::{ClientFrame, Question, Reply};
 
 /// Numbers from here on are the client's own; posted frames have lower ones.
 pub(super) const OWN_NUMBERS: u64 = 1 << 63;
-/// Pause before a wish for which no quorum was there is sent again.
-const AGAIN: Duration = Duration::from_millis(100);
 
-pub(super) type Answer = oneshot::Sender<Result<Reply, ClientError>>;
-
-/// A question with its deadline.
+/// Whoever waits for the answer to one question.
 #[derive(Debug)]
-pub(super) struct OpenQuestion {
-    question: Question,
+pub(super) struct Caller {
     within: Duration,
     deadline: Instant,
-    /// How often it was sent.
+    /// How often the question was sent.
     sent: u32,
-    /// When to send it again on the same connection.
-    again: Option<Instant>,
+    /// Why there is no answer yet.
     why: String,
-    /// It cannot be sent, however often that is tried.
-    refused: Option<ClientError>,
-    answer: Answer,
+    answer: oneshot::Sender<Result<Reply, ClientError>>,
 }
 
-impl OpenQuestion {
-    pub(super) fn new(question: Question, within: Duration, answer: Answer) -> Self {
-        let deadline = Instant::now() + within;
+impl Caller {
+    pub(super) fn new(
+        within: Duration,
+        answer: oneshot::Sender<Result<Reply, ClientError>>,
+    ) -> Self {
         let why = String::from("the node did not answer");
-        Self { question, within, deadline, sent: 0, again: None, why, refused: None, answer }
+        Self { within, deadline: Instant::now() + within, sent: 0, why, answer }
     }
 
-    fn due(&self) -> Instant {
-        self.again.map_or(self.deadline, |again| again.min(self.deadline))
-    }
-
-    /// Whether it does no harm to ask twice. Replacing the quorum leader twice does.
-    fn repeatable(&self) -> bool {
-        !matches!(self.question, Question::TransferQuorum { .. })
-    }
-
-    fn send(&mut self, number: u64, line: &LineSender) {
-        self.again = None;
-        let frame = ClientFrame { number, question: self.question.clone() };
-        match line.send(frame) {
-            Ok(()) => self.sent = self.sent.saturating_add(1),
-            Err(error @ ClientError::Refused { .. }) => {
-                self.deadline = Instant::now();
-                self.why = error.to_string();
-                self.refused = Some(error);
-            }
-            Err(error) => {
-                self.why = error.to_string();
-                self.again = Some(Instant::now() + jittered(AGAIN));
-            }
-        }
-    }
-
-    /// It is over without an answer.
-    pub(super) fn give_up(self, lost: &str) {
-        let Self { within, sent, why, question, refused, answer, .. } = self;
-        let error = match (sent, question) {
-            (0, _) => {
-                refused.unwrap_or_else(|| ClientError::Unreachable { within, why: lost.to_owned() })
-            }
-            (_, Question::Wish { .. } | Question::TransferQuorum { .. }) => {
-                ClientError::Unknown { within, why }
-            }
-            _ => ClientError::Unavailable { why },
-        };
-        // Nobody waits for it any more.
-        let _ = answer.send(Err(error));
+    fn tell(self, answer: Result<Reply, ClientError>) {
+        // The caller may have stopped waiting.
+        let _ = self.answer.send(answer);
     }
 }
 
-/// All open questions by number.
+/// Whether a call has been sent that must not be sent twice: it would replace two quorum leaders.
+fn is_spent(call: &Request<Caller>) -> bool {
+    call.owner.sent > 0 && matches!(call.question, Question::TransferQuorum { .. })
+}
+
 #[derive(Debug)]
 pub(super) struct Pending {
-    open: BTreeMap<u64, OpenQuestion>,
-    next: u64,
-    /// Nothing is due before this; it may be too early, never too late.
-    due: Option<Instant>,
+    calls: Requests<Caller>,
+    /// The moments of `calls` count from here.
+    epoch: Instant,
+    /// No deadline of a call comes before this; it may be too early, never too late.
+    first_deadline: Option<Instant>,
+    is_connected: bool,
 }
 
 impl Default for Pending {
     fn default() -> Self {
-        Self { open: BTreeMap::new(), next: OWN_NUMBERS, due: None }
+        let calls = Requests::of_callers();
+        Self { calls, epoch: Instant::now(), first_deadline: None, is_connected: false }
     }
 }
 
 impl Pending {
-    pub(super) fn add(&mut self, mut open: OpenQuestion, line: Option<&LineSender>) {
-        let number = self.next;
-        self.next += 1;
-        if let Some(line) = line {
-            open.send(number, line);
-        }
-        self.due = earlier(self.due, Some(open.due()));
-        self.open.insert(number, open);
+    fn now(&self) -> Moment {
+        Moment::default() + self.epoch.elapsed()
     }
 
-    /// A connection exists: everything is asked (again) for which somebody waits.
-    pub(super) fn connected(&mut self, line: &LineSender) {
-        self.open.retain(|_, open| !open.answer.is_closed());
-        for (&number, open) in &mut self.open {
-            open.send(number, line);
-            self.due = earlier(self.due, Some(open.due()));
-        }
+    pub(super) fn add(&mut self, question: Question, caller: Caller, line: Option<&LineSender>) {
+        self.first_deadline = self.first_deadline.into_iter().chain([caller.deadline]).min();
+        self.calls.add(question, caller, self.now());
+        self.send(line);
     }
 
-    /// The connection broke: what must not be asked twice is over.
-    pub(super) fn disconnected(&mut self, why: &str) {
-        for open in self.open.values_mut() {
-            why.clone_into(&mut open.why);
-            open.again = None;
-        }
-        self.give_up(why, |open| open.sent > 0 && !open.repeatable());
-    }
-
-    fn give_up(&mut self, why: &str, is_over: impl Fn(&OpenQuestion) -> bool) {
-        let over = self.open.iter().filter(|(_, open)| is_over(open));
-        for number in over.map(|(number, _)| *number).collect::<Vec<_>>() {
-            if let Some(open) = self.open.remove(&number) {
-                open.give_up(why);
+    /// Sends what is due.
+    fn send(&mut self, line: Option<&LineSender>) {
+        self.is_connected = line.is_some();
+        let (Some(line), now) = (line, self.now()) else { return };
+        while let Some(ClientFrame { number, question }) = self.calls.next_due(now) {
+            let sent = line.send(ClientFrame { number: OWN_NUMBERS + number, question });
+            let Some(caller) = self.calls.owner(number) else { continue };
+            match sent {
+                Ok(()) => caller.sent = caller.sent.saturating_add(1),
+                // Too long for a socket. The node in this process may have taken it before.
+                Err(error @ ClientError::Refused { .. }) if caller.sent == 0 => {
+                    if let Some(call) = self.calls.remove(number, now) {
+                        call.owner.tell(Err(error));
+                    }
+                }
+                Err(error) => {
+                    caller.why = error.to_string();
+                    self.calls.retry(number, now);
+                }
             }
         }
     }
 
-    /// Whether a change of connection would leave the outcome of a question open.
+    /// A node is connected: everything is asked (again) for which somebody waits.
+    pub(super) fn connected(&mut self, line: &LineSender) {
+        self.calls.forget(|call| call.owner.answer.is_closed(), self.now());
+        self.calls.connected(self.now());
+        self.send(Some(line));
+    }
+
+    /// The connection has ended, and with it what must not be asked twice.
+    pub(super) fn disconnected(&mut self, why: &str) {
+        self.is_connected = false;
+        self.calls.owners().for_each(|caller| why.clone_into(&mut caller.why));
+        self.give_up(why, is_spent);
+    }
+
+    /// Whether a change of connection would leave the outcome of a call open.
     pub(super) fn minds_a_move(&self) -> bool {
-        self.open.values().any(|open| open.sent > 0 && !open.repeatable())
+        self.calls.iter().any(|(_, call)| is_spent(call))
     }
 
     /// There will be no other connection.
     pub(super) fn give_all_up(&mut self, lost: &str) {
-        for (_, open) in std::mem::take(&mut self.open) {
-            open.give_up(lost);
+        self.give_up(lost, |_| true);
+    }
+
+    /// Ends these calls without an answer. `lost` is why there was no connection last.
+    fn give_up(&mut self, lost: &str, is_over: impl Fn(&Request<Caller>) -> bool) {
+        for Request { question, owner: caller, .. } in self.calls.forget(is_over, self.now()) {
+            let (within, why) = (caller.within, caller.why.clone());
+            let error = match question {
+                _ if caller.sent == 0 => ClientError::Unreachable { within, why: lost.to_owned() },
+                Question::Wish { .. } | Question::TransferQuorum { .. } => {
+                    ClientError::Unknown { within, why }
+                }
+                _ => ClientError::Unavailable { why },
+            };
+            caller.tell(Err(error));
         }
-        self.due = None;
     }
 
     pub(super) fn answered(&mut self, number: u64, reply: Reply) {
-        let Some(open) = self.open.get_mut(&number) else { return };
-        if let (Question::Wish { .. }, Reply::Unavailable { why }) = (&open.question, &reply) {
-            why.clone_into(&mut open.why);
-            open.again = Some(Instant::now() + jittered(AGAIN));
-            self.due = earlier(self.due, Some(open.due()));
-            return;
+        let (number, now) = (number - OWN_NUMBERS, self.now());
+        let is_wish =
+            self.calls.get(number).is_some_and(|it| matches!(it.question, Question::Wish { .. }));
+        if let (true, Reply::Unavailable { why }) = (is_wish, &reply) {
+            self.calls.owner(number).into_iter().for_each(|it| why.clone_into(&mut it.why));
+            return self.calls.retry(number, now);
         }
-        let Some(open) = self.open.remove(&number) else { return };
-        let is_wish = matches!(open.question, Question::Wish { .. });
-        // The caller may have stopped waiting.
-        let _ = open.answer.send(match reply {
+        let Some(Request { owner: caller, .. }) = self.calls.answered(number, now) else { return };
+        let answer = match reply {
             Reply::Unavailable { why } => Err(ClientError::Unavailable { why }),
-            // This node has not taken it; the one that was asked before may have carried it out.
-            Reply::Denied { why } if is_wish && open.sent > 1 => {
-                Err(ClientError::Unknown { within: open.within, why })
+            // This node has not taken the wish; the one that was asked before may have carried it out.
+            Reply::Denied { why } if is_wish && caller.sent > 1 => {
+                Err(ClientError::Unknown { within: caller.within, why })
             }
             Reply::Denied { why } => Err(ClientError::Refused { why }),
             reply => Ok(reply),
-        });
+        };
+        caller.tell(answer);
     }
 
     /// Gives up what is too late, and asks again what is due.
     pub(super) fn pass_time(&mut self, line: Option<&LineSender>, lost: &str) {
         let now = Instant::now();
-        if self.due.is_none_or(|due| due > now) {
-            return;
+        if self.first_deadline.is_some_and(|first| first <= now) {
+            self.give_up(lost, |call| call.owner.deadline <= now || call.owner.answer.is_closed());
+            self.first_deadline = self.calls.iter().map(|(_, call)| call.owner.deadline).min();
         }
-        self.give_up(lost, |open| open.deadline <= now || open.answer.is_closed());
-        self.due = None;
-        for (&number, open) in &mut self.open {
-            if let Some(line) = line
-                && open.again.is_some_and(|again| again <= now)
-            {
-                open.send(number, line);
-            }
-            self.due = earlier(self.due, Some(open.due()));
-        }
+        self.send(line);
     }
 
     /// When [`Pending::pass_time`] must be called at the latest.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        self.due
-    }
-}
-
-/// The earlier of two moments that may come.
-pub(super) fn earlier(one: Option<Instant>, other: Option<Instant>) -> Option<Instant> {
-    match (one, other) {
-        (Some(one), Some(other)) => Some(one.min(other)),
-        (one, other) => one.or(other),
+        let again = self.calls.next_deadline().filter(|_| self.is_connected);
+        let again = again.map(|at| self.epoch + at.since(Moment::default()));
+        again.into_iter().chain(self.first_deadline).min()
     }
 }

@@ -9,7 +9,6 @@ use super::{
     conn::{Conn, Stream},
     event::TransportEvent,
     framing::{FrameError, FrameReader, Packet, Patience, write_packet},
-    host::share_machine,
     hub::{Hub, Present, PresentClient},
     owner::Owner,
     peer,
@@ -123,13 +122,9 @@ async fn hear(
     match judge(hub, conn, &hello, proof.is_some()).await {
         Ok(guest) => {
             let mut welcome = hub.welcome();
-            match guest {
+            if let Guest::Client(_, Owner::Other(_)) = guest {
                 // What this process holds itself is held under that number.
-                Guest::Client(_, Owner::Other(_)) => welcome.incarnation = NOBODY,
-                Guest::Client(..) if share_machine(&hello.host, &hub.identity.host) => {
-                    welcome.near = hub.near();
-                }
-                _ => {}
+                welcome.incarnation = NOBODY;
             }
             answer(conn, &Greeting::Welcome(welcome)).await?;
             if let Guest::Node(present) = &guest {

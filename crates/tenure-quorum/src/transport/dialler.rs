@@ -204,12 +204,7 @@ fn enter(hub: &Arc<Hub>, id: NodeId, address: &str, dialled: Connection) -> Opti
         return misdialled(why.to_string());
     }
     match hub.enter(id, welcome.incarnation, &dialled.conn, dialled.proof.is_some()) {
-        Ok(present) => {
-            if let Some(socket) = welcome.socket.as_deref().filter(|_| dialled.conn.is_unix()) {
-                hub.note_near(id, address, socket);
-            }
-            Some((dialled, present))
-        }
+        Ok(present) => Some((dialled, present)),
         // As a rule its former process has just ended and its connections are about to.
         Err(why) => {
             hub.refusals.note(Reason::from(&why), address, &why);

@@ -15,7 +15,6 @@ use super::{
     conn::{Conn, Stream},
     framing::{FrameError, FrameReader, Packet, Patience},
     host::{is_own, share_machine},
-    owner::Owner,
     proof::Proof,
 };
 use crate::{
@@ -35,9 +34,6 @@ pub(crate) enum Target<'a> {
     Tcp(&'a str),
     /// A socket file.
     Unix(&'a Path),
-    /// A socket file that another node has named. It may have been made anew since then: to a process of
-    /// another user nothing is said there.
-    Near(&'a Path),
 }
 
 /// How to dial.
@@ -178,12 +174,7 @@ async fn dial_once(
     let proof = if is_node && how.local_proof { Proof::take(&conn) } else { None };
     let deadline = how.deadline.max(HELLO_DEADLINE);
     let greeting = timeout(deadline, greet(&conn, hello, how.credentials.as_ref()));
-    let (mut welcome, reader) = greeting.await.map_err(|_| DialError::Silent(deadline))??;
-    // With a node of another user, the others are in all likelihood, too: none of them would be spoken to.
-    let is_trusted = || conn.is_unix() && Owner::of(&conn) == Owner::Trusted;
-    if !welcome.near.is_empty() && !is_trusted() {
-        welcome.near.clear();
-    }
+    let (welcome, reader) = greeting.await.map_err(|_| DialError::Silent(deadline))??;
     let proof = proof.and_then(|proof| proof.of(&welcome.host, &hello.host));
     Ok(Connection { conn, reader, welcome, proof })
 }
@@ -199,13 +190,6 @@ async fn connect(target: Target<'_>, how: &Dialling) -> Result<Conn, DialError> 
             Ok(wrap(stream, how.silence)?)
         }
         Target::Unix(path) => Ok(connect_unix(path).await?),
-        Target::Near(path) => {
-            let conn = connect_unix(path).await?;
-            match Owner::of(&conn) {
-                Owner::Trusted => Ok(conn),
-                Owner::Other(_) => Err(io::Error::from(io::ErrorKind::PermissionDenied).into()),
-            }
-        }
     }
 }
 

@@ -76,9 +76,6 @@ impl Settings {
     }
 }
 
-/// Most nodes of this machine that a client is told of: a greeting is short.
-const NEAR: usize = 6;
-
 /// Most processes whose pidfd is watched after their connection ended.
 const LINGERING: usize = 512;
 
@@ -98,8 +95,6 @@ struct Presence {
     heard: Arc<AtomicU64>,
     /// When another process came under its identity, and how many frames had come from it by then.
     contested: Option<(Instant, u64)>,
-    /// The address under which it was dialled, and its unix socket, if it is on this machine.
-    near: Option<(String, String)>,
 }
 
 impl Presence {
@@ -112,7 +107,6 @@ impl Presence {
             doubted: false,
             heard: Arc::default(),
             contested: None,
-            near: None,
         }
     }
 
@@ -243,20 +237,6 @@ impl Hub {
     /// The answer to an end that may stay.
     pub(crate) fn welcome(&self) -> Welcome {
         self.identity.welcome(self.socket.as_deref(), self.room().clients)
-    }
-
-    /// The other nodes of this machine. Clients that lose this one go over to them, perhaps hundreds at
-    /// once, and each would have to ask for the socket first.
-    pub(crate) fn near(&self) -> Vec<(String, String)> {
-        let room = self.room();
-        room.peers.values().filter_map(|presence| presence.near.clone()).take(NEAR).collect()
-    }
-
-    /// This node was dialled at this address, and reached over its unix socket.
-    pub(crate) fn note_near(&self, id: NodeId, address: &str, socket: &str) {
-        if let Some(presence) = self.room().peers.get_mut(&id) {
-            presence.near = Some((address.to_owned(), socket.to_owned()));
-        }
     }
 
     /// The members as the ledger shows them now. Connections of removed nodes are closed.

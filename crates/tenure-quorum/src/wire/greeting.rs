@@ -112,7 +112,7 @@ pub struct Welcome {
     /// Whether the node understands [`Question::Unsubscribe`](super::Question::Unsubscribe).
     #[serde(default)]
     pub forgets: bool,
-    /// To a process on the same machine: other nodes there, each by its address and its unix socket.
+    /// Always empty, and not read. Nodes of an earlier release name the sockets of their neighbours.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub near: Vec<(String, String)>,
 }

@@ -73,30 +73,6 @@ async fn a_question_in_flight_moves_to_the_next_node_when_its_node_stops() {
     assert_eq!(asked, node.heard(), "the same request was repeated");
 }
 
-/// It asked for the socket file over TCP first, and hundreds that had lost a node did so together.
-#[tokio::test]
-async fn whoever_goes_over_to_another_node_of_its_machine_knocks_once() {
-    let (mut first, second) = (Rig::start(1), Rig::start(2));
-    first.dial(&second);
-    first.linked(2).await;
-    let address = second.address.to_string();
-    let mut answers = helpful();
-    let first = Answering::serve(
-        first,
-        Box::new(move |frame, to| match frame.question {
-            Question::Voters => Some(Reply::Voters(vec![address.clone()])),
-            _ => answers(frame, to),
-        }),
-    );
-    let second = Answering::serve(second, helpful());
-    let client = connect(&[&first], quick()).await;
-    assert_eq!(client.ask(Question::Confirm).await.unwrap(), Reply::Confirmed);
-    first.stop().await;
-    assert_eq!(client.ask(Question::Confirm).await.unwrap(), Reply::Confirmed);
-    assert!(client.connected().unwrap().local);
-    assert_eq!(second.clients.lock().unwrap().len(), 1);
-}
-
 /// It knew where they had been when it was connected. When one node had served it for weeks, all others could
 /// be others by the time that it needed one. A node that had no log yet knew nobody, and was not asked again
 /// for a minute.

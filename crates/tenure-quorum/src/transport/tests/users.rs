@@ -1,15 +1,11 @@
 //! Other users of this machine: they reach the port of a node that has no certificates.
 
 use std::{
-    io::{ErrorKind, Read, Write},
-    os::unix::{net::UnixListener, process::CommandExt},
+    io::{Read, Write},
+    os::unix::process::CommandExt,
     process::{Command, Stdio},
 };
 
-use rustix::{
-    net::{AddressFamily, SocketAddrUnix, SocketType, bind, listen, socket},
-    thread::{Uid, set_thread_uid},
-};
 use tenure_core::{
     Incarnation, NodeName, RequestId, Revision, SessionId, Sighting, Token, View,
     candidate::Seen,
@@ -17,14 +13,9 @@ use tenure_core::{
 };
 use tenure_replica::Wish;
 
-use super::{Rig, aside, client_hello, framed, node_id, plainly};
+use super::{Rig, aside, client_hello, framed, node_id};
 use crate::{
-    transport::{
-        Reason, TransportEvent,
-        admission::confine,
-        handshake::{DialError, Target, dial},
-        veil::NOBODY,
-    },
+    transport::{Reason, TransportEvent, admission::confine, veil::NOBODY},
     wire::{
         ClientFrame, Dialler, Greeting, Hello, MAGIC, NodeFrame, Push, Question, Rejected, Reply,
     },
@@ -148,33 +139,6 @@ async fn another_user_speaks_for_itself_only_and_learns_nobodys_session() {
     assert_eq!(push.next, push.holder);
     // The client's own session is not hidden: by that it learns that it leads.
     assert_eq!(frame(3), NodeFrame::Contests(vec![(election, seen(own))]));
-}
-
-/// The node that had it may be gone, and so may its directory: whoever listens there now could say that
-/// anybody leads.
-#[tokio::test]
-async fn nothing_is_said_where_another_user_has_made_the_socket_file_of_a_node_anew() {
-    if !is_root() {
-        return;
-    }
-    let directory = tempfile::tempdir().unwrap();
-    let path = directory.path().join("node.sock");
-    let made = socket(AddressFamily::UNIX, SocketType::STREAM, None).unwrap();
-    bind(&made, &SocketAddrUnix::new(&path).unwrap()).unwrap();
-    // The kernel remembers who began to listen. Only that thread becomes another user.
-    let made = aside(move || {
-        set_thread_uid(Uid::from_raw(STRANGER)).unwrap();
-        listen(&made, 1).unwrap();
-        made
-    });
-    let listener = UnixListener::from(made.await);
-    let how = plainly();
-    let refused = dial(Target::Near(&path), &client_hello(), &how).await;
-    let Err(DialError::Io(why)) = &refused else { panic!("{refused:?}") };
-    assert_eq!(why.kind(), ErrorKind::PermissionDenied);
-    let mut said = Vec::new();
-    listener.accept().unwrap().0.read_to_end(&mut said).unwrap();
-    assert!(said.is_empty());
 }
 
 /// The number of a lease is no secret: `tenure status` shows it.

@@ -9,8 +9,8 @@ use tokio::{
     time::{Instant, timeout, timeout_at},
 };
 
-use super::{Endpoint, elsewhere};
 use crate::{
+    client::{Endpoint, elsewhere, is_loopback},
     transport::{
         Distance,
         handshake::{DialError, Dialling, Target, dial, resolve},
@@ -35,9 +35,12 @@ pub(super) struct Finding {
 
 /// Asks all addresses at the same time which node is there. Ends soon after the first answer: a
 /// host that is down must not hold up a client that has found others.
-pub(super) async fn look(endpoints: Vec<Endpoint>, hello: Hello, how: Dialling) -> Vec<Finding> {
-    let hello = Hello { cluster: None, host: elsewhere(), ..hello };
-    let how = Dialling { local_proof: false, ..how };
+pub(super) async fn look(endpoints: &[Endpoint], hello: &Hello, how: &Dialling) -> Vec<Finding> {
+    if endpoints.is_empty() {
+        return Vec::new();
+    }
+    let hello = Hello { cluster: None, host: elsewhere(), ..hello.clone() };
+    let how = Dialling { local_proof: false, ..how.clone() };
     let places = places(endpoints, how.deadline).await;
     let (begun, ours) = (Instant::now(), this_host());
     let mut looking = JoinSet::new();
@@ -75,9 +78,10 @@ pub(super) async fn look(endpoints: Vec<Endpoint>, hello: Hello, how: Dialling) 
 }
 
 /// All addresses. A name that cannot be looked up stands for itself.
-async fn places(endpoints: Vec<Endpoint>, deadline: Duration) -> Vec<Place> {
+async fn places(endpoints: &[Endpoint], deadline: Duration) -> Vec<Place> {
     let looking: Vec<_> = endpoints
-        .into_iter()
+        .iter()
+        .cloned()
         .map(|endpoint| {
             let name = endpoint.to_string();
             let is_name = matches!(endpoint, Endpoint::Tcp(_));
@@ -101,68 +105,103 @@ async fn places(endpoints: Vec<Endpoint>, deadline: Duration) -> Vec<Place> {
     places
 }
 
-/// What all addresses have said so far.
-#[derive(Debug, Default, Clone)]
+/// What the given addresses have said so far.
+#[derive(Debug)]
 pub(super) struct Census {
+    /// The only cluster that will do, when the caller has said so.
+    named: Option<ClusterId>,
     said: BTreeMap<Place, Option<ClusterId>>,
+    /// Whether the cluster is known, or there is nothing to compare.
+    is_settled: bool,
+    /// Which two clusters were found, in words.
+    conflict: Option<String>,
 }
 
-/// What follows from that.
+/// What follows from a census.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// No node that will do has answered yet.
     Nobody,
-    /// They are nodes of this cluster, but for a few that are not used.
+    /// The nodes are of this cluster, but for a few that are not used.
     One(ClusterId),
-    /// They are nodes of several clusters, and none has most of the addresses.
+    /// The nodes are of several clusters, and none has most of the addresses.
     Several(String),
 }
 
 impl Census {
+    pub(super) fn new(given: &[Endpoint], named: Option<ClusterId>) -> Self {
+        Self { named, said: BTreeMap::new(), is_settled: !Self::is_needed(given), conflict: None }
+    }
+
     /// Whether there is anything to compare. A list with a socket file was written by the cluster
     /// itself.
-    pub(super) fn is_needed(endpoints: &[Endpoint]) -> bool {
+    fn is_needed(endpoints: &[Endpoint]) -> bool {
         match endpoints {
+            [] => false,
             [Endpoint::Tcp(address)] => {
-                !super::is_loopback(address) && address.parse::<std::net::SocketAddr>().is_err()
+                !is_loopback(address) && address.parse::<std::net::SocketAddr>().is_err()
             }
             several => several.iter().all(|endpoint| matches!(endpoint, Endpoint::Tcp(_))),
         }
     }
 
-    /// Adds what was found.
-    pub(super) fn add(&mut self, found: &[Finding]) {
+    pub(super) fn is_named(&self) -> bool {
+        self.named.is_some()
+    }
+
+    pub(super) fn is_settled(&self) -> bool {
+        self.is_settled
+    }
+
+    pub(super) fn conflict(&self) -> Option<&str> {
+        self.conflict.as_deref()
+    }
+
+    /// Adds what was found. `ours` is the cluster that this client has found before.
+    pub(super) fn add(&mut self, found: &[Finding], ours: Option<ClusterId>) -> Verdict {
         for Finding { endpoint, address, answer } in found {
             let place = (endpoint.clone(), address.clone());
             let said = self.said.entry(place).or_default();
             // A node that has answered once is remembered while it is down.
             *said = answer.as_ref().ok().map(|(cluster, _)| *cluster).or(*said);
         }
+        let verdict = self.verdict(ours);
+        (self.is_settled, self.conflict) = match &verdict {
+            Verdict::Nobody => (self.is_settled, None),
+            Verdict::One(_) => (true, None),
+            Verdict::Several(why) => {
+                // All are asked again, and a node that is gone by then counts no more.
+                self.said.clear();
+                (false, Some(why.clone()))
+            }
+        };
+        verdict
+    }
+
+    /// Whether a node has ever answered at this endpoint.
+    pub(super) fn has_heard(&self, endpoint: &Endpoint) -> bool {
+        self.said.iter().any(|((at, _), said)| at == endpoint && said.is_some())
     }
 
     /// Endpoints that never answered, where a node may still turn up.
     pub(super) fn unheard(&self) -> Vec<Endpoint> {
-        let heard = |wanted: &Endpoint| {
-            self.said.iter().any(|((endpoint, _), said)| endpoint == wanted && said.is_some())
-        };
         let silent = self.said.iter().filter(|(_, said)| said.is_none());
         // `localhost` has an address in each family, and one of them is enough.
-        let silent = silent.filter(|((endpoint, _), _)| !(endpoint.is_here() && heard(endpoint)));
+        let silent = silent.filter(|((at, _), _)| !(at.is_here() && self.has_heard(at)));
         let mut silent: Vec<_> = silent.map(|((endpoint, _), _)| endpoint.clone()).collect();
         silent.dedup();
         silent
     }
 
-    /// Which cluster counts. `named`: the only one that will do; `ours`: the one that this client
-    /// has found before.
+    /// Which cluster counts.
     ///
     /// Two clusters are two leaders, each with tokens of its own. If clients went to the node that
     /// answers first, one could be elected by one cluster, and the next by the other. The cluster
     /// with more than half of the addresses is the same for all clients that were given them,
     /// whatever their order.
-    pub(super) fn verdict(&self, named: Option<ClusterId>, ours: Option<ClusterId>) -> Verdict {
+    fn verdict(&self, ours: Option<ClusterId>) -> Verdict {
         let said = || self.said.iter().filter_map(|((_, at), said)| said.map(|said| (at, said)));
-        if let Some(named) = named {
+        if let Some(named) = self.named {
             let is_there = said().any(|(_, cluster)| cluster == named);
             return if is_there { Verdict::One(named) } else { Verdict::Nobody };
         }
@@ -202,11 +241,12 @@ mod tests {
         Finding { endpoint: Endpoint::Tcp(address.clone()), address, answer }
     }
 
-    fn census(clusters: &[Option<ClusterId>]) -> Census {
-        let mut census = Census::default();
-        let found: Vec<_> = (1..).zip(clusters).map(|(host, it)| found(host, *it)).collect();
-        census.add(&found);
-        census
+    fn findings(clusters: &[Option<ClusterId>]) -> Vec<Finding> {
+        (1..).zip(clusters).map(|(host, it)| found(host, *it)).collect()
+    }
+
+    fn census(named: Option<ClusterId>) -> Census {
+        Census::new(&[1, 2].map(|host| found(host, None).endpoint), named)
     }
 
     fn is_mixed(verdict: &Verdict) -> bool {
@@ -222,24 +262,24 @@ mod tests {
             (vec![Some(A), Some(A), Some(B)], Verdict::One(A)),
             (vec![Some(B), Some(A), Some(A)], Verdict::One(A)),
         ] {
-            assert_eq!(census(&clusters).verdict(None, None), expected, "{clusters:?}");
+            assert_eq!(census(None).add(&findings(&clusters), None), expected, "{clusters:?}");
         }
         // With one of three down, no cluster has most of them.
         for clusters in [vec![Some(A), Some(B)], vec![Some(A), None, Some(B)]] {
-            assert!(is_mixed(&census(&clusters).verdict(None, None)), "{clusters:?}");
-            assert_eq!(census(&clusters).verdict(Some(B), None), Verdict::One(B));
+            assert!(is_mixed(&census(None).add(&findings(&clusters), None)), "{clusters:?}");
+            assert_eq!(census(Some(B)).add(&findings(&clusters), None), Verdict::One(B));
         }
     }
 
     #[test]
     fn whoever_contends_keeps_its_cluster_and_never_goes_over_to_another() {
-        assert_eq!(census(&[None, Some(B)]).verdict(None, Some(A)), Verdict::Nobody);
-        assert!(is_mixed(&census(&[Some(A), Some(B), Some(B)]).verdict(None, Some(A))));
+        assert_eq!(census(None).add(&findings(&[None, Some(B)]), Some(A)), Verdict::Nobody);
+        assert!(is_mixed(&census(None).add(&findings(&[Some(A), Some(B), Some(B)]), Some(A))));
         // A node that has answered counts while it is down.
-        let mut census = census(&[Some(A), Some(A), None]);
+        let mut census = census(None);
+        census.add(&findings(&[Some(A), Some(A), None]), None);
         assert_eq!(census.unheard(), [found(3, None).endpoint]);
-        census.add(&[found(1, None), found(2, None), found(3, Some(B))]);
-        assert_eq!(census.verdict(None, Some(A)), Verdict::One(A));
+        assert_eq!(census.add(&findings(&[None, None, Some(B)]), Some(A)), Verdict::One(A));
         assert!(census.unheard().is_empty());
     }
 
