@@ -6,6 +6,7 @@
 mod contests;
 #[cfg_attr(not(has = "linux"), path = "keeper/no_death_proof.rs")]
 mod death_proof;
+mod input;
 mod line;
 mod observers;
 mod order;
@@ -34,7 +35,8 @@ use crate::{
     tenure::{Hold, State},
 };
 use contests::Contests;
-use line::{Input, Line};
+use input::Input;
+use line::Line;
 use observers::Observers;
 pub(crate) use order::{CampaignNews, Entrant, Order, Publication};
 use silence::Silence;

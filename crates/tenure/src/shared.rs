@@ -1,4 +1,7 @@
 //! What all handles of one elector share with the thread that keeps its leases.
+//!
+//! This file, `keeper/`, the handles and `mem://` import each other: the keeper hands out handles, and
+//! a handle gives the keeper orders. `mem://` orders its keepers to settle.
 
 use std::{
     collections::BTreeMap,
@@ -16,12 +19,11 @@ use tokio::sync::{
 };
 
 use crate::{
-    Error, Lead,
+    Error, Lead, blocking,
     events::Journal,
     keeper::Order,
     stores::Memory,
-    system::{Timers, lock},
-    testing,
+    system::{Timers, lock, paused_runtime},
 };
 
 /// One elector. Holding it does not keep the keeper alive: a sender of orders does that.
@@ -61,8 +63,12 @@ impl ElectorState {
 
     pub(crate) fn order(&self, order: Order) -> Result<(), Error> {
         self.sender().ok_or(Error::Closed)?.send(order).map_err(|_| Error::Closed)?;
-        if let Some(memory) = self.memory.get() {
-            testing::hold_clock_until_settled(memory);
+        if let Some(memory) = self.memory.get()
+            && let Some(runtime) = paused_runtime()
+        {
+            // A paused clock stays where it is until everything has followed from the orders so far.
+            let settled = memory.settled();
+            runtime.spawn_blocking(|| blocking::wait(settled));
         }
         Ok(())
     }

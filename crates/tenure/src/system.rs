@@ -3,6 +3,7 @@
 #[cfg_attr(has = "linux", path = "system/linux.rs")]
 #[cfg_attr(not(has = "linux"), path = "system/portable.rs")]
 mod own;
+mod paused;
 mod timers;
 
 use std::{
@@ -14,6 +15,7 @@ use std::{
 use tenure_core::{Incarnation, WallTime};
 
 pub(crate) use own::*;
+pub(crate) use paused::paused_runtime;
 pub(crate) use timers::Timers;
 
 /// Microseconds since 1970, for people.

@@ -75,12 +75,11 @@
 //! [`settle`](crate::Participant::settle) of partitions, and the pause before a fourth lease in a
 //! row when three were lost at once.
 
-use std::{sync::mpsc, time::Instant};
+use std::sync::mpsc;
 
 use tenure_core::backend::ConnectError;
-use tokio::runtime::{Handle, RuntimeFlavor};
 
-use crate::{Elector, Error, blocking, keeper::Order, stores::Memory};
+use crate::{Elector, Error, keeper::Order, system::paused_runtime};
 
 /// Plays a lost lease on `mem://`: this elector loses every election that it leads, and every place
 /// in a queue. The next candidate leads at once. The elector contends again as after a real loss.
@@ -121,26 +120,4 @@ pub async fn real<T>(future: impl Future<Output = T>) -> T {
         held
     });
     future.await
-}
-
-/// Keeps a paused clock where it is until everything has followed from the orders so far.
-pub(crate) fn hold_clock_until_settled(memory: &Memory) {
-    if let Some(runtime) = paused_runtime() {
-        let settled = memory.settled();
-        runtime.spawn_blocking(|| blocking::wait(settled));
-    }
-}
-
-pub(crate) fn is_clock_paused() -> bool {
-    paused_runtime().is_some()
-}
-
-/// Tokio does not say whether its clock is paused, so this looks whether it moves with the real one.
-fn paused_runtime() -> Option<Handle> {
-    let runtime = Handle::try_current().ok();
-    let runtime = runtime.filter(|it| it.runtime_flavor() == RuntimeFlavor::CurrentThread)?;
-    let (before, real) = (tokio::time::Instant::now(), Instant::now());
-    // Some systems count in steps of many nanoseconds.
-    let moves = (0..10_000).any(|_| Instant::now() > real);
-    (moves && tokio::time::Instant::now() == before).then_some(runtime)
 }

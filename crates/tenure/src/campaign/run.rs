@@ -4,9 +4,7 @@ use core::{any::type_name, convert::Infallible, future::pending, pin::pin, time:
 use tenure_core::ledger::Refusal;
 
 use super::FAREWELL;
-use crate::{
-    Campaign, Candidate, Error, Event, EventKind, Lead, Leadership, Loss, Lost, system, testing,
-};
+use crate::{Campaign, Candidate, Error, Event, EventKind, Lead, Leadership, Loss, Lost, system};
 
 /// Pause before a candidate contends again whose id is taken.
 const AGAIN: Duration = Duration::from_millis(200);
@@ -192,7 +190,7 @@ impl Candidate {
 
     /// The work's time to end, by the clock that the work itself waits with.
     async fn wait_out_grace(&self) {
-        match !self.grace.is_zero() && testing::is_clock_paused() {
+        match !self.grace.is_zero() && system::paused_runtime().is_some() {
             true => Box::pin(tokio::time::sleep(self.grace)).await,
             false => self.elector.shared().timers.sleep(self.grace).await,
         }

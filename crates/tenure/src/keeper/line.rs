@@ -2,37 +2,14 @@
 
 use tenure_core::{
     ElectionName, Moment, RequestId, Revision, SessionId,
-    backend::{News, Slot, StoreError},
+    backend::{Slot, StoreError},
     ledger::Command,
 };
 use tokio::sync::oneshot;
 
 #[cfg(has = "client")]
 use super::quorum::QuorumLine;
-use super::{Publication, store::StoreLine};
-#[cfg(has = "client")]
-use tenure_core::candidate::Seen;
-
-/// What comes from a store.
-#[derive(Debug)]
-pub(super) enum Input {
-    /// As any store puts it.
-    News(News),
-    /// How contests stand, many at once: only a quorum says so.
-    #[cfg(has = "client")]
-    Contests(Vec<(ElectionName, Seen)>),
-}
-
-impl Input {
-    /// Whether the input says how elections stand, and nothing about a lease.
-    pub(super) fn is_about_elections(&self) -> bool {
-        match self {
-            Self::News(news) => matches!(news, News::Seen(_)),
-            #[cfg(has = "client")]
-            Self::Contests(_) => true,
-        }
-    }
-}
+use super::{Publication, input::Input, store::StoreLine};
 
 /// One ordered stream of wishes to a store, and of news from it.
 #[derive(Debug)]

@@ -17,7 +17,7 @@ use tenure_quorum::{
 use tenure_replica::Wish;
 use tokio::sync::{mpsc::Receiver, oneshot};
 
-use super::{Publication, line::Input};
+use super::{Publication, input::Input};
 use crate::system;
 
 /// The pause before a reader that was too slow subscribes again.
