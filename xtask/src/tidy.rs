@@ -3,6 +3,7 @@
 //! A check never writes. The one recorded file, the edges between the
 //! workspace's crates, is rewritten by `cargo xtask tidy --write-edges`.
 
+mod comments;
 mod names;
 mod pages;
 
@@ -192,6 +193,9 @@ fn file_rules(file: &Path, text: &str) -> Vec<String> {
         for word in spelled(&UNFINISHED).filter(|word| source && line.contains(word)) {
             found.push(format!("{at}: contains {word}"));
         }
+    }
+    for (line, words) in comments::without_subject(text).into_iter().filter(|_| source) {
+        found.push(format!("{name}:{line}: a comment begins with {words:?}; name its subject"));
     }
     if file.ends_with("Cargo.toml") && text.contains("[package]") && !text.contains(LINTS) {
         found.push(format!("{name}: does not take the workspace's lints, which forbid `unsafe`"));

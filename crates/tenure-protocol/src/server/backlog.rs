@@ -194,7 +194,7 @@ mod tests {
         assert_eq!(backlog.hold(1, 7, Reply::Confirmed), None);
         assert_eq!(backlog.take(1), Some(Entry::Nth(1)));
         backlog.add_all(1, 2);
-        // This one has changed since the question came.
+        // Election b has changed since the question came.
         backlog.add(1, &name("b"));
         let expected = [
             Entry::Nth(1),

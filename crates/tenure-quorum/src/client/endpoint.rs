@@ -18,7 +18,7 @@ pub enum Endpoint {
 }
 
 impl Endpoint {
-    /// Whether it can only be on this machine.
+    /// Whether the endpoint can only be on this machine.
     pub(super) fn is_here(&self) -> bool {
         match self {
             Self::Tcp(address) => is_loopback(address),

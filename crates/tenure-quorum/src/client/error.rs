@@ -10,11 +10,11 @@ use crate::{
 /// What became of a request that was not answered as hoped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
-    /// It never left this process; nothing was changed.
+    /// The request never left this process; nothing was changed.
     NotSent,
-    /// It was sent and may have been carried out, or may still be.
+    /// The request was sent and may have been carried out, or may still be.
     Unknown,
-    /// It was answered with a no; nothing was changed.
+    /// The request was answered with a no; nothing was changed.
     Refused,
 }
 

@@ -126,7 +126,7 @@ impl Client {
         let (mut changes, mut goes_on) = (Vec::new(), true);
         loop {
             let RecordsAnswer::Changed(changed) = &mut reply.answer else {
-                // It was forgotten meanwhile.
+                // The revision was forgotten meanwhile.
                 return Ok(Reply::Records(Box::new(reply)));
             };
             if changed.changes.is_empty() {

@@ -77,7 +77,7 @@ impl Watches {
         let number = SUBSCRIBE - self.count;
         for election in &scope.elections {
             let numbers = self.by_name.get_or_default(election);
-            // It may be named twice.
+            // An election may be named twice.
             if numbers.last() != Some(&number) {
                 numbers.push(number);
             }

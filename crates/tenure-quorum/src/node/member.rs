@@ -33,9 +33,9 @@ const LONG: Duration = Duration::from_secs(5);
 
 /// How the life of a relay ended.
 pub(super) enum RelayEnd {
-    /// It was asked to stop, or must, with the reason.
+    /// The relay was asked to stop, or must, with the reason.
     Stopped(Option<String>),
-    /// It is to keep the log from now on.
+    /// The node is to keep the log from now on.
     Enrolled(Box<Legacy>),
 }
 
@@ -327,7 +327,7 @@ impl Member {
         view.refused = self.connections.transport.refusals().counts();
         view.certificate = self.connections.transport.certificate();
         view.ending_clients = self.connections.transport.ending_clients();
-        // It writes no log, and the voter counts for how long renewals wait.
+        // A relay writes no log, and the voter counts for how long renewals wait.
         (view.flushes, view.renewals) = (Times::default(), Times::default());
         Reply::Cluster(view)
     }

@@ -73,9 +73,8 @@ async fn a_question_in_flight_moves_to_the_next_node_when_its_node_stops() {
     assert_eq!(asked, node.heard(), "the same request was repeated");
 }
 
-/// It knew where they had been when it was connected. When one node had served it for weeks, all others could
-/// be others by the time that it needed one. A node that had no log yet knew nobody, and was not asked again
-/// for a minute.
+/// Regression: a client knew the nodes only as of its connection, and after weeks all of them could have
+/// been replaced. A node without a log knew nobody, and was not asked again for a minute.
 #[tokio::test]
 async fn a_client_knows_where_the_nodes_are_that_came_while_it_was_served() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -117,7 +116,7 @@ async fn whoever_is_in_a_hurry_does_not_wait_for_its_turn_among_all_that_have_lo
             _ => answers(frame, to),
         }),
     );
-    // Its turn would come after minutes.
+    // The client's turn would come after minutes.
     let options = ClientOptions { attempt: PATIENCE * 100, timeout: PATIENCE, ..quick() };
     let client = connect(&[&node], options).await;
     let hurries: [fn(&Client); 2] = [Client::hurry, |client| client.set_late(true)];
@@ -136,7 +135,7 @@ async fn whoever_is_in_a_hurry_does_not_wait_for_its_turn_among_all_that_have_lo
 #[tokio::test]
 async fn a_leader_does_not_wait_for_its_turn_to_look_for_a_way_round_its_node() {
     let crowd = Reply::Alive { gone: Vec::new(), role: None, version: 1, clients: 1_000_000 };
-    // Its turn would come after hours.
+    // The client's turn would come after an hour.
     let options = ClientOptions { attempt: PATIENCE * 100, timeout: PATIENCE, ..quick() };
     for was_answered in [false, true] {
         let crowd = crowd.clone();
@@ -186,7 +185,7 @@ async fn slow_line(node: &Answering) -> Endpoint {
     Endpoint::Tcp(address)
 }
 
-/// It was given up in the middle of its answer, and then asked again.
+/// Regression: a node was given up in the middle of its answer, and then asked again.
 #[tokio::test]
 async fn a_node_is_not_silent_while_a_long_answer_is_on_its_way() {
     let mut sighting = push("e", 1, View::Vacant).sighting;
@@ -300,8 +299,8 @@ async fn what_one_node_may_have_carried_out_is_unknown_when_the_next_one_denies_
     assert!(error.to_string().contains("not yours"), "{error}");
 }
 
-/// Each attempt had a number of its own. What one node had carried out before the next one said "not yet"
-/// was done twice: an eviction hit the next leader as well.
+/// Regression: each attempt had a number of its own. What one node had carried out before the next one
+/// said "not yet" was done twice: an eviction hit the next leader as well.
 #[tokio::test]
 async fn what_a_cluster_does_not_take_yet_is_asked_for_again_as_the_same_request() {
     let later = Refusal::Later { why: String::from("not yet") };
@@ -349,7 +348,7 @@ async fn a_blackholed_endpoint_costs_one_attempt() {
     assert_eq!(client.connected().unwrap().id.get(), 1);
 }
 
-/// It writes them down, to find one after a restart.
+/// A relay writes the voters down, to find one after a restart.
 #[tokio::test]
 async fn a_relay_hears_where_the_voters_are_without_asking() {
     let voters = Reply::Voters(vec![String::from("127.0.0.1:1")]);
@@ -429,7 +428,7 @@ async fn a_client_in_the_process_of_its_node_needs_no_socket() {
     assert_eq!(late.wish(pause()).await.unwrap_err().fate(), Fate::NotSent);
 }
 
-/// It was refused at once, and whoever needed the answer asked again as fast as it could, for as
+/// Regression: the question was refused at once, and its caller asked again as fast as it could, for as
 /// long as the process lived.
 #[tokio::test]
 async fn a_question_waits_for_the_node_of_the_process_to_be_started_again() {
@@ -486,7 +485,7 @@ async fn a_revision_that_comes_in_parts_is_put_together() {
     assert_eq!(node.heard(), [follow(0), follow(2), follow(3)]);
 }
 
-/// It was tried again until its time was up, and then said to have found no node.
+/// Regression: the question was repeated until its time was up, and the error spoke of a missing node.
 #[tokio::test]
 async fn a_question_that_is_too_long_is_refused_with_the_limit() {
     let node = Answering::start(1, helpful());

@@ -16,12 +16,12 @@ use crate::{
     },
 };
 
-/// All clients of a node lost it in the moment in which its certificate ended.
+/// Regression: all clients of a node lost it in the moment in which its certificate ended.
 #[tokio::test]
 async fn a_client_connects_anew_before_a_certificate_ends() {
     const LIFE: i64 = 6;
     let ca = Ca::new("one");
-    // It says only in which second it ends.
+    // A certificate says only in which second it ends.
     let end = at(LIFE - 1);
     let short = ca.issue("short", &Application { until: LIFE, ..node("n1") });
     let credentials = Some(Credentials::load(short).unwrap());

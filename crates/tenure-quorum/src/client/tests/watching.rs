@@ -34,7 +34,7 @@ fn showing(pushes: Vec<Push>) -> Behaviour {
     })
 }
 
-/// The same with a quorum behind it.
+/// Like [`showing`], with a quorum behind the node.
 fn confirming(pushes: Vec<Push>) -> Behaviour {
     let mut shows = showing(pushes);
     Box::new(move |frame, to| match frame.question {
@@ -102,8 +102,8 @@ async fn after_a_reconnect_a_view_does_not_go_back() {
     assert_eq!(next_push(&mut watch).await, push("e", 10, View::Vacant));
 }
 
-/// It was `Unknown` for as long as the same candidate led: nobody tells observers that others come
-/// and go.
+/// Regression: a watch showed `Unknown` for as long as the same candidate led, since nobody tells
+/// observers that others come and go.
 #[tokio::test]
 async fn what_was_known_counts_again_when_a_node_that_is_behind_says_the_same() {
     let ahead = Answering::start(1, showing(vec![push("e", 9, led(4))]));
@@ -140,7 +140,7 @@ async fn a_node_that_does_not_know_is_left_for_one_that_has_a_quorum() {
     assert_eq!(client.connected().unwrap().id.get(), 3);
 }
 
-/// It has no election below the prefix of which it could say so by itself.
+/// The node has no election below the prefix of which it could say so by itself.
 #[tokio::test]
 async fn a_node_that_does_not_know_is_left_also_by_who_waits_for_the_first_election() {
     let mut shows = showing(Vec::new());
@@ -200,7 +200,7 @@ async fn a_watch_is_told_when_nobody_is_heard_and_when_somebody_is_again() {
     assert_eq!(next_push(&mut watch).await, push("e", 3, led(3)));
 }
 
-/// Each time it counted as heard, and was dialled again without a pause.
+/// Regression: each time the node counted as heard, and was dialled again without a pause.
 #[tokio::test]
 async fn a_watch_is_told_when_a_node_only_takes_connections_and_ends_them() {
     let hang_up: Behaviour = Box::new(|_, to| {
@@ -279,7 +279,7 @@ async fn what_nobody_watches_any_more_the_node_need_not_tell() {
     eventually("the end of both", || node.heard().last() == Some(&second)).await;
 }
 
-/// The question was lost, and the watch waited in silence.
+/// Regression: the question was lost, and the watch waited in silence.
 #[tokio::test]
 async fn a_node_that_takes_no_question_now_is_asked_for_a_watch_later() {
     let (questions, mut asked) = mpsc::channel(1);
@@ -297,7 +297,7 @@ async fn a_node_that_takes_no_question_now_is_asked_for_a_watch_later() {
     }
 }
 
-/// Nothing was asked then, and the watch never heard anything.
+/// Regression: nothing was asked then, and the watch never heard anything.
 #[tokio::test]
 async fn more_elections_than_fit_into_one_question_are_followed_all_the_same() {
     let node = Answering::start(1, showing(Vec::new()));
@@ -315,7 +315,7 @@ async fn more_elections_than_fit_into_one_question_are_followed_all_the_same() {
     eventually("a question about each", || followed() >= count).await;
 }
 
-/// What the node had taken of it stayed, and took the room of whatever else the client wanted to follow.
+/// Regression: the part that the node had taken stayed, and left no room for other watches.
 #[tokio::test]
 async fn of_a_watch_that_is_refused_the_node_need_not_tell_a_part() {
     let (last, mut shows) = (election("last"), showing(Vec::new()));
