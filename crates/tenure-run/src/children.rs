@@ -19,6 +19,7 @@ use crate::{
     environment::{self, Occasion},
     hooks::Hook,
     launch::Launch,
+    machine::STOP_SIGNALS,
     options::StdinFrom,
     settings::Settings,
     tree,
@@ -267,15 +268,20 @@ impl Children {
     /// Passes a signal on to the command.
     pub(crate) fn forward(&self, signal: i32) {
         let Some(pid) = self.command() else { return };
+        // A command that stands still cannot end.
+        let wake = STOP_SIGNALS.contains(&signal).then_some(Signal::CONT);
         let Some(signal) = Signal::from_named_raw(signal) else { return };
         if !self.settings.options.child.foreground {
             if signal == Signal::CONT {
                 self.give_terminal(pid);
             }
-            signal_group(pid, signal);
-        } else if !self.signal_is_of_terminal {
-            // In one group with the front, it has heard what came from the terminal.
-            let _ = pid_of(pid).map(|pid| rustix::process::kill_process(pid, signal));
+            [signal].into_iter().chain(wake).for_each(|signal| signal_group(pid, signal));
+        } else {
+            // In one group with the front, the command has heard what came from the terminal.
+            let unheard = (!self.signal_is_of_terminal).then_some(signal);
+            for signal in unheard.into_iter().chain(wake) {
+                let _ = pid_of(pid).map(|pid| rustix::process::kill_process(pid, signal));
+            }
         }
     }
 

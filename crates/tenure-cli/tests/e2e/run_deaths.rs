@@ -281,18 +281,24 @@ fn what_does_not_stop_is_killed_before_leadership_goes() {
     second.process.ask_to_stop(Signal::INT);
 }
 
+/// Regression: the request reached a command that stood still, which was then killed without its clean-up.
 #[test]
-fn a_stopped_command_can_still_be_stopped() {
+fn a_stopped_command_goes_on_to_end_by_the_request() {
     let (cluster, witness) = field();
-    let mut first = Wrapper::start(&cluster, "w1", "", &witness.script(MEEK));
-    let child = u32::try_from(first.says("child_started").number("child")).unwrap();
-    first.command_says("runs");
-    Other::new(child).signal(Signal::STOP);
-    first.process.ask_to_stop(Signal::TERM);
-    // The command died of the request, once it was let go on; nothing had to be killed.
-    let code = first.process.exit_code();
-    assert!([137, 143].contains(&code), "{code}");
-    witness.nothing_is_left();
+    for more in ["", "--foreground"] {
+        for signal in [Signal::TERM, Signal::INT] {
+            let words = format!("--ttl 30s --stop-timeout 10s {more}");
+            let mut first = Wrapper::with(&cluster, "w1", &words, &witness.script(MEEK));
+            let child = u32::try_from(first.says("child_started").number("child")).unwrap();
+            first.command_says("runs");
+            Other::new(child).signal(Signal::STOP);
+            first.process.ask_to_stop(signal);
+            let ended_by = first.says("child_exited").number("signal");
+            assert_eq!(Ok(ended_by), u64::try_from(signal.as_raw()), "{more}");
+            first.process.exit_code();
+            witness.nothing_is_left();
+        }
+    }
 }
 
 #[test]
