@@ -67,6 +67,11 @@ impl<T> ByName<T> {
         self.0.swap_remove(name)
     }
 
+    /// Takes out all that is not to stay. No entry moves to a later place.
+    pub fn retain(&mut self, mut stays: impl FnMut(&ElectionName, &T) -> bool) {
+        self.0.retain(|name, value| stays(name, value));
+    }
+
     /// Whether there is something for this election.
     #[must_use]
     pub fn contains(&self, name: &ElectionName) -> bool {

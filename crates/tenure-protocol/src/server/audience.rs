@@ -64,7 +64,7 @@ pub(super) trait Views {
     /// How many elections there are.
     fn count(&self) -> usize;
 
-    /// One of them, in an order that changes only when one is forgotten.
+    /// One election, in an order that changes only when one is forgotten.
     fn nth(&self, nth: usize) -> Option<&ElectionName>;
 }
 
@@ -261,8 +261,17 @@ impl<O: Outlet> Audience<O> {
         }
     }
 
+    /// A client whose backlog is full gets every push. If it still reads none, its connection runs full
+    /// and is closed, and the client lists the elections anew on its next one.
     fn hears_now(&self, client: u64, when: Urgency) -> bool {
-        self.is_relay(client) || (when == Urgency::Now && !self.outlet.is_busy(client))
+        self.is_relay(client)
+            || (when == Urgency::Now && !self.outlet.is_busy(client))
+            || !self.backlog.has_room(client)
+    }
+
+    /// Whether a watcher names this election, or has yet to hear of its last change.
+    pub(super) fn needs(&self, election: &ElectionName) -> bool {
+        self.subscriptions.is_watched(election) || self.backlog.holds(election)
     }
 
     /// Shows an election to one watcher.
@@ -362,4 +371,40 @@ fn vouches_for_contests(reply: &Reply) -> bool {
             | Reply::Confirmed
             | Reply::Outcome(Outcome::Leading { .. } | Outcome::Waiting { .. })
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_core::{Revision, Sighting, View, ledger::MAX_ELECTIONS};
+
+    use super::*;
+
+    /// Counts the frames for a client that reads none.
+    struct Unread(usize);
+
+    impl Outlet for Unread {
+        fn send(&mut self, _: u64, _: NodeFrame) {
+            self.0 += 1;
+        }
+
+        fn is_busy(&self, _: u64) -> bool {
+            true
+        }
+    }
+
+    /// Regression: the backlog of a stopped watcher kept the name of every election that came and went.
+    #[test]
+    fn past_its_bound_the_backlog_leaves_a_stopped_watcher_to_the_bound_of_its_connection() {
+        let mut audience = Audience::new(Unread(0));
+        audience.add(1, Incarnation::from_random(1), None);
+        audience.subscriptions.follow_prefix(1, String::new(), Interest::Observes);
+        let (view, revision, age) = (View::Vacant, Revision::new(1), core::time::Duration::ZERO);
+        let sighting = Sighting { view, revision, age, reason: None };
+        for nth in 0..MAX_ELECTIONS + 7 {
+            let election = ElectionName::new(format!("job-{nth}")).unwrap();
+            let push = || Some(Push::of(election.clone(), sighting.clone()));
+            audience.show(&election, Interest::Observes, Urgency::Now, push);
+        }
+        assert_eq!(audience.outlet.0, 7);
+    }
 }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use core::time::Duration;
-use tenure_core::{ByName, ElectionName, Moment};
+use tenure_core::{ByName, ElectionName, Moment, ledger::MAX_ELECTIONS};
 
 use crate::wire::Reply;
 
@@ -37,7 +37,7 @@ pub(super) enum Entry {
 #[derive(Debug, Default)]
 struct Queue {
     elections: VecDeque<ElectionName>,
-    /// The same as a set: each election waits once.
+    /// `elections` as a set: each election waits once.
     waiting: ByName<()>,
     /// Of all elections, those before this place wait as well. They leave from the last to the first,
     /// because the last one takes the place of one that is forgotten.
@@ -113,6 +113,17 @@ impl Backlog {
         self.queues.entry(client).or_default()
     }
 
+    /// Whether more names may wait for a client. Elections are forgotten and others made, so without a
+    /// bound a watcher of a prefix that has stopped reading would collect names for ever.
+    pub(super) fn has_room(&self, client: u64) -> bool {
+        self.queues.get(&client).is_none_or(|queue| queue.elections.len() < MAX_ELECTIONS)
+    }
+
+    /// Whether some client has yet to hear how this election stands.
+    pub(super) fn holds(&self, election: &ElectionName) -> bool {
+        self.queues.values().any(|queue| queue.waiting.contains(election))
+    }
+
     /// The client hears later how this election stands then.
     pub(super) fn add(&mut self, client: u64, election: &ElectionName) {
         let queue = self.queue(client);
@@ -121,7 +132,7 @@ impl Backlog {
         }
     }
 
-    /// The same for all elections, of which there are so many.
+    /// The client hears later of all elections, of which there are so many.
     pub(super) fn add_all(&mut self, client: u64, elections: usize) {
         let queue = self.queue(client);
         queue.all_before = elections;

@@ -118,6 +118,8 @@ pub struct Relay<O> {
     renewals: Renewals,
     forgetting: Forgetting,
     knowledge: Knowledge,
+    /// The number of the last subscription that was sent again on this connection.
+    last_listing: Option<u64>,
     leaders: Leaders,
     /// The version of the cluster, once a voter has said it.
     version: Option<u16>,
@@ -135,6 +137,7 @@ impl<O: Outlet> Relay<O> {
             renewals: Renewals::new(pace.every),
             forgetting: Forgetting::default(),
             knowledge: Knowledge::new(pace.limit),
+            last_listing: None,
             leaders: Leaders::default(),
             version: None,
             effects: VecDeque::new(),
@@ -352,6 +355,13 @@ impl<O: Outlet> Relay<O> {
         }
     }
 
+    /// Asks the present voter once. Gives the number of the question.
+    fn post(&mut self, question: Question) -> u64 {
+        let number = self.requests.number();
+        self.effects.push_back(Effect::Post(ClientFrame { number, question }));
+        number
+    }
+
     /// Sends what gathered, or an empty keepalive when the last one is old.
     fn keep_alive(&mut self, now: Moment) {
         if self.knowledge.has_voter() && self.renewals.are_due(now) {
@@ -372,12 +382,12 @@ impl<O: Outlet> Relay<O> {
             names.chunks(IN_ONE_FRAME).map(|names| (names.to_vec(), None, *interest))
         });
         let prefixes = self.audience.subscriptions.prefixes().into_iter();
-        let prefixes =
-            prefixes.map(|(prefix, interest)| (Vec::new(), Some(prefix.to_owned()), interest));
+        let prefixes: Vec<_> = prefixes
+            .map(|(prefix, interest)| (Vec::new(), Some(prefix.to_owned()), interest))
+            .collect();
         for (elections, prefix, interest) in by_name.chain(prefixes) {
             let question = Question::Subscribe { elections, prefix, interest };
-            let frame = ClientFrame { number: self.requests.number(), question };
-            self.effects.push_back(Effect::Post(frame));
+            self.last_listing = Some(self.post(question));
         }
         self.requests.connected(now);
         self.post_requests(now);
@@ -411,6 +421,7 @@ impl<O: Outlet> Relay<O> {
         // The voter may tell no more of what nobody observes, so that is not remembered.
         if self.audience.subscriptions.is_observed(&election) {
             let push = self.knowledge.learn(push, now);
+            self.knowledge.make_room(|election| self.audience.needs(election));
             self.audience.show(&election, Interest::Observes, Urgency::Now, || Some(push));
         }
     }
@@ -434,6 +445,13 @@ impl<O: Outlet> Relay<O> {
     fn on_answer(&mut self, number: u64, reply: Reply, now: Moment) {
         if let Some(keepalive) = self.renewals.answered(number) {
             return self.on_alive(keepalive, reply, now);
+        }
+        if self.last_listing == Some(number) {
+            for names in self.knowledge.take_unheard().chunks(IN_ONE_FRAME) {
+                let (elections, interest) = (names.to_vec(), Interest::Observes);
+                self.post(Question::Subscribe { elections, prefix: None, interest });
+            }
+            return;
         }
         if self.forgetting.answered(number) {
             // At once: of an older voter, which is not asked, nothing comes that would wake this node.

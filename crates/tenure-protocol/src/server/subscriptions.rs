@@ -160,7 +160,7 @@ impl Subscriptions {
     }
 
     /// Whether a client observes or records this election by its name.
-    fn is_watched(&self, election: &ElectionName) -> bool {
+    pub(super) fn is_watched(&self, election: &ElectionName) -> bool {
         let mut followers = self.followers.get(election).into_iter().flatten();
         followers.any(|follower| follower.watches.is_some())
     }

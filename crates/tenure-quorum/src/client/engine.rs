@@ -285,6 +285,9 @@ impl Engine {
                 let questions = self.watches.refuse(number, &why);
                 self.cease(questions);
             }
+            NodeFrame::Answer { number: number @ LAST_SUBSCRIBE.., reply: Reply::Subscribed } => {
+                self.watches.listed(number).into_iter().for_each(|it| self.say(SUBSCRIBE, it));
+            }
             NodeFrame::Answer { number: LAST_SUBSCRIBE.., .. } | NodeFrame::Board { .. } => {}
             NodeFrame::Answer { number, reply } if number >= OWN_NUMBERS => {
                 self.pending.answered(number, reply);

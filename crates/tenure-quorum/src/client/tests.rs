@@ -149,7 +149,7 @@ fn pause() -> Wish {
     Wish::Command(Command::Pause { election: election("e") })
 }
 
-fn led(revision: u64) -> View {
+pub(super) fn led(revision: u64) -> View {
     View::Led(Leader {
         id: CandidateId::new("c").unwrap(),
         value: Value::default(),

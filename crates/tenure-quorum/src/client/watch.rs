@@ -1,14 +1,14 @@
 //! Following elections over all reconnects.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeSet, VecDeque},
     future::poll_fn,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     task::{Context, Poll, Waker},
     time::Duration,
 };
 
-use tenure_core::{ByName, ElectionName, Moment, Revision, Sighting, View};
+use tenure_core::{ByName, ElectionName, Moment, Revision, Sighting, View, ledger::MAX_ELECTIONS};
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::{
@@ -42,13 +42,21 @@ struct LastPush {
     push: Arc<Push>,
     /// While that is `Unknown`: how it stood when that was last known.
     before: Option<Arc<Push>>,
-    /// When it was told. The machine may be suspended before its age is asked for.
+    /// When the push came. The machine may be suspended before its age is asked for.
     at: Moment,
-    /// The reader has not seen it.
+    /// The reader has not seen this push.
     is_news: bool,
+    /// The reader has seen some push of this election.
+    was_read: bool,
+    /// The present node has spoken of this election.
+    is_heard: bool,
 }
 
 impl LastPush {
+    fn was_led(&self) -> bool {
+        self.last_known().is_some_and(|push| push.sighting.view != View::Vacant)
+    }
+
     fn last_known(&self) -> Option<Arc<Push>> {
         match self.push.sighting.view {
             View::Unknown => self.before.clone(),
@@ -99,10 +107,12 @@ impl Unread {
         let Some(known) = self.known.get_mut(&push.election) else {
             self.news.push_back(push.election.clone());
             unless_known(&mut push, Revision::default());
-            let known = LastPush { push, before: None, at, is_news: true };
+            let (is_news, was_read, is_heard) = (true, false, true);
+            let known = LastPush { push, before: None, at, is_news, was_read, is_heard };
             self.known.insert(known.push.election.clone(), known);
             return;
         };
+        known.is_heard = true;
         let seen = known.push.sighting.revision;
         unless_known(&mut push, seen);
         if push.sighting.revision < seen {
@@ -128,7 +138,19 @@ impl Unread {
         }
         let is_unknown = push.sighting.view == View::Unknown;
         let before = if is_unknown { known.last_known() } else { None };
-        *known = LastPush { push, before, at, is_news: true };
+        *known = LastPush { push, before, at, is_news: true, ..*known };
+    }
+
+    /// Below a prefix, elections come and go for ever. When there are far more than a cluster can have,
+    /// the vacant ones go, unless they are `named`, or the reader knows them otherwise.
+    fn make_room(&mut self, named: &[ElectionName]) {
+        if self.known.len() >= 2 * MAX_ELECTIONS && self.known.len().is_multiple_of(MAX_ELECTIONS) {
+            let named: BTreeSet<_> = named.iter().collect();
+            self.known.retain(|election, it| {
+                it.was_led() || (it.is_news && it.was_read) || named.contains(election)
+            });
+            self.news.retain(|election| self.known.contains(election));
+        }
     }
 
     fn is_silent(&self) -> bool {
@@ -137,7 +159,7 @@ impl Unread {
 
     fn poll(&mut self, context: &Context<'_>) -> Poll<Option<Watched>> {
         if let Some(known) = self.news.pop_front().and_then(|next| self.known.get_mut(&next)) {
-            known.is_news = false;
+            (known.is_news, known.was_read) = (false, true);
             return Poll::Ready(Some(Watched::Push(known.push.clone())));
         }
         if let Some(why) = self.lost.take() {
@@ -219,7 +241,23 @@ impl Following {
 
     /// Passes a push on that is for this watch.
     pub(super) fn on_push(&self, push: &Arc<Push>) {
-        self.shared.tell(|told| told.put(push.clone()));
+        self.shared.tell(|told| {
+            told.put(push.clone());
+            told.make_room(&self.scope.elections);
+        });
+    }
+
+    /// Another node is connected, which has spoken of no election yet.
+    pub(super) fn begin_again(&self) {
+        self.shared.lock().known.values_mut().for_each(|known| known.is_heard = false);
+    }
+
+    /// Once the node has listed the prefix: the elections that it has left out, because the cluster has
+    /// forgotten them meanwhile. Their last leaders would be shown for good.
+    pub(super) fn unheard(&self) -> Vec<ElectionName> {
+        let told = self.shared.lock();
+        let unheard = told.known.iter().filter(|(_, it)| !it.is_heard && it.was_led());
+        unheard.map(|(election, _)| election.clone()).collect()
     }
 
     /// No node was heard for longer than the limit.
@@ -285,4 +323,33 @@ fn blank(election: ElectionName) -> Push {
         reason: None,
     };
     Push::of(election, sighting)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::tests::led;
+
+    #[test]
+    fn of_elections_that_come_and_go_a_watch_keeps_what_its_reader_needs() {
+        let name = |text: &str| ElectionName::new(text).unwrap();
+        let (elections, prefix) = (vec![name("named")], Some(String::new()));
+        let scope = Scope { elections, prefix, interest: Interest::Observes };
+        let (following, _watch) =
+            Following::new(scope, 1, tokio::sync::mpsc::unbounded_channel().0);
+        let push = |election: &str, view| {
+            let mut push = blank(name(election));
+            push.sighting.view = view;
+            following.on_push(&Arc::new(push));
+        };
+        push("read", led(1));
+        assert!(following.shared.lock().poll(&Context::from_waker(Waker::noop())).is_ready());
+        push("read", View::Vacant);
+        push("named", View::Vacant);
+        push("led", led(1));
+        (0..2 * MAX_ELECTIONS - 3).for_each(|nth| push(&format!("job-{nth}"), View::Vacant));
+        let told = following.shared.lock();
+        assert_eq!(told.news, ["read", "named", "led"].map(name));
+        assert_eq!(told.known.len(), 3);
+    }
 }

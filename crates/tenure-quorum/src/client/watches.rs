@@ -18,7 +18,7 @@ use super::{
     line::LineSender,
     watch::{Following, Scope, Watch, in_frames},
 };
-use crate::wire::{ClientFrame, Push, Question};
+use crate::wire::{ClientFrame, Interest, Push, Question};
 
 /// The subscriptions of watches count down from here, so that each watch gets its own answer.
 pub(super) const SUBSCRIBE: u64 = u64::MAX - 2;
@@ -32,9 +32,9 @@ const AGAIN: Duration = Duration::from_millis(100);
 pub(super) struct Watches {
     /// By the numbers of their subscriptions.
     all: BTreeMap<u64, Following>,
-    /// Those that name an election.
+    /// The watches that name an election.
     by_name: ByName<Vec<u64>>,
-    /// Those that follow all elections whose name begins so.
+    /// The watches that follow all elections whose name begins so.
     by_prefix: BTreeMap<String, Vec<u64>>,
     /// How many there ever were.
     count: u64,
@@ -138,6 +138,20 @@ impl Watches {
     /// Another node is connected, which was asked for none yet.
     pub(super) fn begin_again(&mut self) {
         self.unasked = self.all.keys().copied().collect();
+        self.all.values().for_each(Following::begin_again);
+    }
+
+    /// The node has shown all that a watch follows. Gives the questions that make it speak of the
+    /// elections that the watch knows and the node has not listed.
+    pub(super) fn listed(&self, number: u64) -> Vec<Question> {
+        let following = self.all.get(&number).filter(|it| it.scope.prefix.is_some());
+        let mut unheard = following.map(Following::unheard).unwrap_or_default();
+        unheard.retain(|election| !self.by_name.contains(election));
+        let frames = in_frames(&unheard, None).filter(|(elections, _)| !elections.is_empty());
+        let interest = Interest::Observes;
+        frames
+            .map(|(elections, prefix)| Question::Subscribe { elections, prefix, interest })
+            .collect()
     }
 
     /// Asks the node for those that it was not asked for, as far as it takes questions.
@@ -181,7 +195,7 @@ impl Watches {
     }
 }
 
-/// Whether it was the last one.
+/// Takes a watch out of a list. Gives whether the list is empty then.
 fn take_out(numbers: &mut Vec<u64>, number: u64) -> bool {
     numbers.retain(|it| *it != number);
     numbers.is_empty()

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use tenure_core::{ElectionName, Moment};
 
-use super::{CROWDED, Effect, IN_ONE_FRAME, Relay};
+use super::{CROWDED, IN_ONE_FRAME, Relay};
 use crate::{
     server::{Outlet, subscriptions::Leftovers},
     wire::{ClientFrame, Interest, Question, Reply},
@@ -108,18 +108,14 @@ impl<O: Outlet> Relay<O> {
         let contended: Vec<_> = contended.cloned().collect();
         for names in contended.chunks(IN_ONE_FRAME) {
             let (elections, interest) = (names.to_vec(), Interest::Contends);
-            let question = Question::Subscribe { elections, prefix: None, interest };
-            let frame = ClientFrame { number: self.requests.number(), question };
-            self.effects.push_back(Effect::Post(frame));
+            self.post(Question::Subscribe { elections, prefix: None, interest });
         }
         let by_name = elections.chunks(IN_ONE_FRAME).map(|names| (names.to_vec(), None));
         let by_prefix = prefixes.into_iter().map(|prefix| (Vec::new(), Some(prefix)));
         for (elections, prefix) in by_name.chain(by_prefix) {
-            let number = self.requests.number();
-            let names = elections.iter().cloned().collect();
-            self.forgetting.asked.insert(number, (names, prefix.clone()));
-            let question = Question::Unsubscribe { elections, prefix };
-            self.effects.push_back(Effect::Post(ClientFrame { number, question }));
+            let scope = (elections.iter().cloned().collect(), prefix.clone());
+            let number = self.post(Question::Unsubscribe { elections, prefix });
+            self.forgetting.asked.insert(number, scope);
         }
     }
 }

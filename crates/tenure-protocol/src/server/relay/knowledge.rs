@@ -4,7 +4,7 @@
 //! occasion counts, and that its voter knows the same tenure.
 
 use core::time::Duration;
-use tenure_core::{ByName, ElectionName, Moment, Revision, Sighting, View};
+use tenure_core::{ByName, ElectionName, Moment, Revision, Sighting, View, ledger::MAX_ELECTIONS};
 
 use crate::{
     server::{audience::Views, subscriptions::Leftovers},
@@ -36,6 +36,8 @@ pub(super) struct Knowledge {
     /// How each election that is observed stood when a voter last knew. With a reason, a voter has
     /// said since that it does not know.
     last: ByName<Push>,
+    /// Elections that were not vacant when the present voter was connected, until it speaks of them.
+    unheard: ByName<()>,
     /// A quorum stood behind it at this moment.
     contact: Option<Moment>,
     /// Whether watchers last heard that this node knows.
@@ -47,7 +49,8 @@ pub(super) struct Knowledge {
 impl Knowledge {
     pub(super) fn new(limit: Duration) -> Self {
         let lost = Some(String::from("still connecting"));
-        Self { limit, last: ByName::default(), contact: None, knows: false, lost }
+        let (last, unheard) = Default::default();
+        Self { limit, last, unheard, contact: None, knows: false, lost }
     }
 
     pub(super) fn has_voter(&self) -> bool {
@@ -58,13 +61,29 @@ impl Knowledge {
     pub(super) fn connected(&mut self, is_observed: impl Fn(&ElectionName) -> bool) {
         self.lost = None;
         self.retain(is_observed);
+        self.unheard = ByName::default();
+        for (election, _) in self.last.iter().filter(|(_, it)| it.sighting.view != View::Vacant) {
+            self.unheard.insert(election.clone(), ());
+        }
+    }
+
+    /// Once the voter has listed all that is followed: the elections that it has left out, because the
+    /// cluster has forgotten them meanwhile. Their last leaders would be shown for good.
+    pub(super) fn take_unheard(&mut self) -> Vec<ElectionName> {
+        std::mem::take(&mut self.unheard).iter().map(|(election, ())| election.clone()).collect()
+    }
+
+    /// Below a prefix, elections come and go for ever. When there are far more than a cluster can have,
+    /// the vacant ones go, unless a watcher needs them.
+    pub(super) fn make_room(&mut self, is_needed: impl Fn(&ElectionName) -> bool) {
+        if self.last.len() >= 2 * MAX_ELECTIONS && self.last.len().is_multiple_of(MAX_ELECTIONS) {
+            self.last
+                .retain(|election, it| it.sighting.view != View::Vacant || is_needed(election));
+        }
     }
 
     fn retain(&mut self, stays: impl Fn(&ElectionName) -> bool) {
-        let gone = self.last.iter().map(|(election, _)| election).filter(|it| !stays(it));
-        for election in gone.cloned().collect::<Vec<_>>() {
-            self.last.remove(&election);
-        }
+        self.last.retain(|election, _| stays(election));
     }
 
     pub(super) fn at(&self, now: Moment) -> CacheView<'_> {
@@ -102,6 +121,7 @@ impl Knowledge {
     /// before it has no news: clients that wait for its word are told what is newer. It may never say
     /// more when nothing has changed since but who contends.
     pub(super) fn learn(&mut self, push: Push, now: Moment) -> Push {
+        self.unheard.remove(&push.election);
         let is_known = push.sighting.view != View::Unknown;
         if let Some(last) = self.last.get_mut(&push.election) {
             if push.sighting.revision < last.sighting.revision {

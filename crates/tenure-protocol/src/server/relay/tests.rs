@@ -1,6 +1,7 @@
 //! A relay between clients and a voter that are played by hand.
 
 mod contests;
+mod prefixes;
 
 use tenure_core::{
     CandidateId, Leader, RequestId, Revision, Sighting, Token, Value, View,

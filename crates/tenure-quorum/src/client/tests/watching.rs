@@ -340,3 +340,27 @@ async fn of_a_watch_that_is_refused_the_node_need_not_tell_a_part() {
     };
     eventually("the end of all of it", || ended() == count).await;
 }
+
+/// Regression: an election was given up and forgotten while the watcher was stopped. The next node did not
+/// list it, and the watch showed its last leader for good.
+#[tokio::test]
+async fn a_watch_hears_of_an_election_that_was_forgotten_between_two_connections() {
+    let stays = push("jobs/stays", 6, led(6));
+    let first = Answering::start(1, showing(vec![push("jobs/gone", 5, led(5)), stays.clone()]));
+    let (mut lists, mut says) =
+        (showing(vec![stays]), showing(vec![push("jobs/gone", 9, View::Vacant)]));
+    let second = Answering::start(
+        2,
+        Box::new(move |frame, to| match &frame.question {
+            Question::Subscribe { prefix: None, .. } => says(frame, to),
+            _ => lists(frame, to),
+        }),
+    );
+    let client = connect(&[&first, &second], quick()).await;
+    let mut watch = client.watch(Vec::new(), Some(String::from("jobs/"))).await.unwrap();
+    for _ in 0..2 {
+        next_push(&mut watch).await;
+    }
+    first.stop().await;
+    assert_eq!(next_push(&mut watch).await, push("jobs/gone", 9, View::Vacant));
+}
