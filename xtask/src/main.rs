@@ -12,6 +12,7 @@ mod tidy;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use xtask::install;
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Tests and benches of the Tenure workspace")]
@@ -24,6 +25,8 @@ struct Args {
 enum Task {
     /// Formatting, lints, docs, tidiness, unit, property and end-to-end tests
     Test(test::TestArgs),
+    /// Install the servers and tools that the tests need, without running any test
+    Setup,
     /// The rules of the repository alone
     Tidy(tidy::TidyArgs),
     /// Upgrade the first release and go back, while it works
@@ -39,6 +42,7 @@ enum Task {
 fn main() -> ExitCode {
     let outcome = match Args::parse().task {
         Task::Test(args) => test::run(&args),
+        Task::Setup => install::nextest().and_then(|()| install::servers()),
         Task::Tidy(args) => tidy::run(&args),
         Task::Released(args) => released::run(&args),
         Task::Sim(args) => sim::run(&args),

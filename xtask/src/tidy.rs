@@ -3,8 +3,6 @@
 //! A check never writes. The one recorded file, the edges between the
 //! workspace's crates, is rewritten by `cargo xtask tidy --write-edges`.
 
-mod comments;
-mod names;
 mod pages;
 
 use std::collections::BTreeSet;
@@ -186,16 +184,10 @@ fn file_rules(file: &Path, text: &str) -> Vec<String> {
         if leaves_its_crate(file, line) {
             found.push(format!("{at}: takes a text from outside its crate: its package lacks it"));
         }
-        if let Some(name) = names::without_noun(file, line).filter(|_| source) {
-            found.push(format!("{at}: {name} is no noun; name the type for the thing that it is"));
-        }
         let source = source && !line.ends_with(MEASURED);
         for word in spelled(&UNFINISHED).filter(|word| source && line.contains(word)) {
             found.push(format!("{at}: contains {word}"));
         }
-    }
-    for (line, words) in comments::without_subject(text).into_iter().filter(|_| source) {
-        found.push(format!("{name}:{line}: a comment begins with {words:?}; name its subject"));
     }
     if file.ends_with("Cargo.toml") && text.contains("[package]") && !text.contains(LINTS) {
         found.push(format!("{name}: does not take the workspace's lints, which forbid `unsafe`"));

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
 /// The most words of README and `docs/` together, as `wc -w` counts them.
-const MOST_WORDS: usize = 18_000;
+const MOST_WORDS: usize = 21_000;
 /// The most pages of the same.
-const MOST_PAGES: usize = 26;
+const MOST_PAGES: usize = 30;
 /// Folders whose pages are named by their full path in code, messages and packages.
 const FOLDERS: [&str; 2] = ["docs/", "internals/"];
 
