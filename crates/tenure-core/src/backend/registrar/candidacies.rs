@@ -163,6 +163,7 @@ impl Registrar {
             Ending::Withdraw { request } => (request, Outcome::Done),
             Ending::Release { request, hold, successor } => {
                 entry.held = None;
+                entry.released = true;
                 entry.stands_back = successor.and(until).map(|until| (until, hold.session));
                 let given = hold.token;
                 let election = election.clone();

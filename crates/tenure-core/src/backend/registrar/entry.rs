@@ -56,6 +56,8 @@ pub(super) struct Entry {
     /// did, which the store's last word may still name as the holder.
     pub(super) stands_back: Option<(Moment, SessionId)>,
     known: Option<LastReport>,
+    /// This process has released its tenure since `known` was reported, so that is out of date.
+    pub(super) released: bool,
     /// Followers were told that nothing is known.
     pub(super) lost_sight: bool,
     floor: Revision,
@@ -74,6 +76,7 @@ impl Entry {
             again: false,
             stands_back: None,
             known: None,
+            released: false,
             lost_sight: false,
             floor: Revision::default(),
         }
@@ -135,7 +138,8 @@ impl Entry {
             return false;
         }
         self.floor = holding.revision;
-        let news = self.lost_sight
+        let news = core::mem::take(&mut self.released)
+            || self.lost_sight
             || self.known.as_ref().is_none_or(|known| {
                 known.holding.holder != holding.holder || known.holding.revision != holding.revision
             });
@@ -198,7 +202,7 @@ impl Entry {
         session: Option<SessionId>,
         now: Moment,
     ) -> Option<Word> {
-        let LastReport { holding, heard } = self.known.as_ref()?;
+        let LastReport { holding, heard } = self.known.as_ref().filter(|_| !self.released)?;
         let holder = holding.holder.as_ref();
         let view = holder.map_or(View::Vacant, |(_, leader)| View::Led(leader.clone()));
         let sighting =

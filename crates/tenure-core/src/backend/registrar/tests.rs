@@ -272,3 +272,32 @@ fn leases_are_kept_while_a_thousand_elections_are_granted_one_by_one() {
     }
     assert!(now.since(Moment::from_nanos(1)) > 2 * ttl.get(), "the store was not slow");
 }
+
+/// Regression: right after `run` had returned, `leader` could still name the caller, because a
+/// new observer got the report from before the release.
+#[test]
+fn a_new_observer_does_not_see_a_tenure_that_was_released() {
+    let now = Moment::from_nanos(1);
+    let (mut registrar, session) = opened(Ttl::MIN, now);
+    let election = ElectionName::new("x").expect("a name of letters");
+    let request = |number| RequestId { process: session.process, number };
+    let token = Token::new(5);
+    registrar.ask(request(2), campaign(session, &election), now);
+    let acquire = step(&effects(&mut registrar), |step| matches!(step, Step::Acquire(_)));
+    registrar.done(acquire, Ok(Report::Stood(Vec::from([held(session, token)]))), now);
+    registrar.follow(&election, now);
+    registrar.ask(request(3), Command::Resign { session, election: election.clone(), token }, now);
+    let release = step(&effects(&mut registrar), |step| matches!(step, Step::Release { .. }));
+    registrar.done(release, Ok(Report::Released(true)), now);
+    let look = step(&effects(&mut registrar), |step| matches!(step, Step::Look(_)));
+
+    registrar.unfollow(&election);
+    registrar.follow(&election, now);
+    let vacant = Holding { holder: None, revision: Revision::new(6), position: 1, again: None };
+    registrar.done(look, Ok(Report::Stood(Vec::from([vacant]))), now);
+    let views = effects(&mut registrar).into_iter().filter_map(|effect| match effect {
+        Effect::Say(News::Seen(word)) => Some(word.sighting.view),
+        _ => None,
+    });
+    assert_eq!(views.collect::<Vec<_>>(), [View::Vacant]);
+}
