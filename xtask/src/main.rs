@@ -8,6 +8,7 @@ mod released;
 mod sim;
 mod test;
 mod tidy;
+mod violations;
 
 use std::process::ExitCode;
 

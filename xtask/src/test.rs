@@ -15,7 +15,7 @@ use clap::Args;
 use xtask::failure::{Failure, Outcome};
 use xtask::install;
 
-use crate::tidy;
+use crate::{tidy, violations};
 
 /// What to leave out.
 #[derive(Args)]
@@ -64,6 +64,8 @@ enum Work {
         args: Vec<String>,
         list: PathBuf,
     },
+    /// Runs the tests, and fails on a safety violation in any attempt.
+    Tests(Vec<String>),
     Tidy,
 }
 
@@ -180,7 +182,8 @@ fn plan(args: &TestArgs) -> Plan {
     // Cargo would wait for the lints, which hold its lock.
     let list = list.display().to_string();
     tests.splice(2..5, ["--binaries-metadata", &list]);
-    let tests = Step { alone, ..cargo("tests", None, &tests) };
+    let work = Work::Tests(tests.iter().map(ToString::to_string).collect());
+    let tests = Step { name: "tests", alone, work };
     let last = PACKAGES.iter().filter(|_| !args.quick).map(|(name, path)| script(name, path));
     Plan { first, tests, beside, last: last.collect() }
 }
@@ -233,6 +236,9 @@ impl Step {
         let verdict = match &self.work {
             Work::Tidy => tidy::check(),
             Work::Cargo { args, env } => status(command(args).envs(*env)),
+            Work::Tests(args) => {
+                violations::guard(&install::workspace(), || status(&mut command(args)))
+            }
             Work::Script(path) => {
                 let mut script = Command::new(install::workspace().join(path));
                 script.env("TENURE_PROGRAM", install::target().join("debug/tenure"));

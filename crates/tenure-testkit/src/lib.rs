@@ -9,6 +9,7 @@
 
 pub mod candidate;
 pub mod proxy;
+pub mod safety;
 pub mod servers;
 pub mod stall;
 pub mod suite;

@@ -4,7 +4,8 @@
 //! nothing about the store. So the kit measures how long it was held up itself, by the clock and
 //! at the disk, and repeats a scenario that failed while the machine stood still for longer than
 //! a quarter of the lease. It says so. A scenario that fails on a machine that did not stand
-//! still fails at once, and one that never succeeds fails in the end.
+//! still fails at once, and one that never succeeds fails in the end. A safety violation is never
+//! retried.
 
 use std::{
     any::Any,
@@ -18,6 +19,8 @@ use std::{
     thread::JoinHandle,
     time::{Duration, Instant},
 };
+
+use crate::safety::VIOLATION;
 
 /// Attempts of one scenario.
 const ATTEMPTS: u32 = 5;
@@ -91,7 +94,10 @@ fn judge(
     stood_still: Duration,
     panic: Box<dyn Any + Send>,
 ) -> Verdict {
-    if stood_still <= ttl / 4 || attempt >= ATTEMPTS {
+    let message = panic.downcast_ref::<String>().map(String::as_str);
+    let message = message.or_else(|| panic.downcast_ref::<&str>().copied());
+    let is_violation = message.is_some_and(|message| message.contains(VIOLATION));
+    if is_violation || stood_still <= ttl / 4 || attempt >= ATTEMPTS {
         return Verdict::Fail(panic);
     }
     // The reader of a log must be able to count these.
@@ -170,6 +176,17 @@ mod tests {
         })
         .await;
         assert_eq!(attempts.load(SeqCst), 3);
+    }
+
+    #[test]
+    fn a_safety_violation_is_not_retried_after_a_stall() {
+        let failed = catch_unwind(|| {
+            steadily(Duration::ZERO, |attempt| {
+                std::thread::sleep(STEP * 4);
+                crate::assert_safe!(attempt > 1, "planted");
+            });
+        });
+        assert!(failed.is_err());
     }
 
     #[test]

@@ -16,7 +16,7 @@ use tenure_core::{
     timing::Ttl,
 };
 use tenure_testkit::{
-    PATIENCE,
+    PATIENCE, assert_safe,
     candidate::Candidate,
     servers::{Etcd, Server, free_port, others},
     suite::{Store, conforms, never_two_leaders_through, silent_store_costs_the_lease},
@@ -151,7 +151,7 @@ fn a_key_that_somebody_deletes_ends_the_tenure() {
     let lost = holder.says("lost");
     assert_eq!((lost.event.as_str(), lost.token), ("lost:ended", elected.token));
     let again = holder.says("elected");
-    assert!(again.token > elected.token);
+    assert_safe!(again.token > elected.token);
     let took = Duration::from_nanos(lost.mono_ns - elected.mono_ns);
     assert!(took < store.ttl / 2, "it was noticed after {took:?} of {:?}", store.ttl);
 }

@@ -5,7 +5,7 @@ use std::{fs, path::Path, process::Command, time::Duration};
 
 use tenure::{Elector, Taken, Token};
 use tenure_testkit::{
-    PATIENCE,
+    PATIENCE, assert_safe,
     servers::{Etcd, Postgres, Redis, ZooKeeper},
 };
 
@@ -38,7 +38,7 @@ async fn goes_on(store: &str, url: &str) {
     };
     let (_billing, leadership) = lead("billing").await;
     let last = recorded(store);
-    assert!(leadership.token() > Token::new(last), "{:?} after {last}", leadership.token());
+    assert_safe!(leadership.token() > Token::new(last), "{:?} after {last}", leadership.token());
     let (_nightly, leadership) = lead("nightly").await;
     match leadership.take(DONE).await.expect("an answer") {
         Taken::Before(slot) => assert_eq!(slot.name.as_str(), DONE),

@@ -17,7 +17,7 @@ use tenure_core::{
     timing::Ttl,
 };
 use tenure_testkit::{
-    PATIENCE,
+    PATIENCE, assert_safe,
     candidate::Candidate,
     servers::{ZooKeeper, free_port},
     suite::{Store, conforms, never_two_leaders_through, silent_store_costs_the_lease},
@@ -141,7 +141,7 @@ async fn a_node_that_somebody_deletes_ends_the_tenure() {
     let lost = holder.says("lost");
     assert_eq!((lost.event.as_str(), lost.token), ("lost:ended", elected.token));
     let again = holder.says("elected");
-    assert!(again.token > elected.token);
+    assert_safe!(again.token > elected.token);
 }
 
 #[tokio::test]
@@ -155,7 +155,7 @@ async fn tokens_rise_when_the_election_is_removed_and_made_anew() {
     for _ in 0..3 {
         let holding = backend.acquire(bid.clone()).await.unwrap();
         let token = holding.token_of(bid.session);
-        assert!(token > last, "{token:?} after {last:?}");
+        assert_safe!(token > last, "{token:?} after {last:?}");
         last = token;
         backend.withdraw(bid.session, bid.election.clone()).await.unwrap();
         // As ZooKeeper does with a container that has been empty for a while; the numbers of

@@ -38,7 +38,10 @@ async fn the_value_of_the_work_is_given_and_the_next_one_leads() {
     });
     let first = within(done).await.unwrap();
     let mut next = two.campaign("e", "two").start().unwrap();
-    assert!(within(next.elected()).await.token() > first);
+    assert!(
+        within(next.elected()).await.token() > first,
+        "SAFETY VIOLATION: the token did not rise"
+    );
 }
 
 trait Elected {
@@ -242,7 +245,7 @@ fn the_blocking_face_does_the_same() {
     let token = token.unwrap();
     assert_eq!(calls, 1);
     let mut next = two.candidate("e", "two").start().unwrap();
-    assert!(next.elected().unwrap().token() > token);
+    assert!(next.elected().unwrap().token() > token, "SAFETY VIOLATION: the token did not rise");
     assert!(matches!(two.candidate("e e", "two").start(), Err(Error::Name(_))));
 }
 

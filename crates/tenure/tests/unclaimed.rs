@@ -70,7 +70,10 @@ async fn a_campaign_that_begins_while_its_process_leads_waits_for_the_end_of_tha
     let mut next = elector.campaign("demo", "two").start().unwrap();
     let token = first.token();
     first.resign();
-    assert!(within(next.elected()).await.unwrap().token() > token);
+    assert!(
+        within(next.elected()).await.unwrap().token() > token,
+        "SAFETY VIOLATION: the token did not rise"
+    );
 }
 
 /// Regression: a leader whose campaign was replaced never heard of its loss, and went on beside the
@@ -88,7 +91,10 @@ async fn who_contends_anew_while_it_leads_hears_that_it_has_lost() {
     assert_eq!(within(leadership.lost()).await.loss, Loss::Ended);
     let token = leadership.token();
     drop(leadership);
-    assert!(within(next.elected()).await.unwrap().token() > token);
+    assert!(
+        within(next.elected()).await.unwrap().token() > token,
+        "SAFETY VIOLATION: the token did not rise"
+    );
 }
 
 /// What is dropped where it is made, by mistake. An expectation that is not met is a warning: so the

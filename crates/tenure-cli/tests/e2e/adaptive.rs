@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
+use tenure_testkit::assert_safe;
 
 use crate::support::{Cluster, DEMO, PATIENCE, cluster::Plan, tenure};
 
@@ -36,7 +37,7 @@ fn a_lease_is_shorter_in_calm_and_longer_after_a_stall() {
     let woken = cluster.journal.mark();
     first.process.signal(Signal::CONT);
     assert_eq!(first.says_from(woken, "lost").number("token"), token);
-    assert!(first.says_from(woken, "elected").number("token") > token);
+    assert_safe!(first.says_from(woken, "elected").number("token") > token);
     let longer = lease()["ttl_ms"].as_u64().unwrap();
     assert!(longer > shorter && longer <= LONGEST, "{shorter} ms, then {longer} ms");
 }

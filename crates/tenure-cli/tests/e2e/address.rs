@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, path::Path, process::Command, sync::Arc, time::Duration};
 
 use rustix::process::Signal;
+use tenure_testkit::assert_safe;
 
 use crate::support::{
     cannot,
@@ -78,7 +79,7 @@ fn judge(journal: &Journal) -> usize {
         if rest.starts_with("Deleted") {
             assert_eq!(holders.remove(address).as_deref(), Some(namespace), "{text}");
         } else if let Some(holder) = holders.insert(*address, namespace.to_owned()) {
-            assert_eq!(holder, namespace, "two hosts have it: {}", journal.tail(60));
+            assert_safe!(holder == namespace, "two hosts have it: {}", journal.tail(60));
         } else {
             moves += 1;
         }

@@ -1,6 +1,7 @@
 //! Candidates that are processes of their own: `tenure campaign`.
 
 use rustix::process::Signal;
+use tenure_testkit::assert_safe;
 
 use crate::support::{DEMO, Pace, cluster::Plan, journal::now, tenure};
 
@@ -25,7 +26,7 @@ fn killed_client(unix: bool) {
         let killed = first.process.kill();
         let elected = second.says("elected");
         pace.add(killed, elected.mono_ns);
-        assert!(elected.number("token") > token);
+        assert_safe!(elected.number("token") > token);
         token = elected.number("token");
         let last = cluster.history().pop().unwrap();
         assert_eq!(last["reason"], "died", "{last}");
@@ -56,7 +57,7 @@ fn a_client_that_is_asked_to_end_resigns() {
     let asked = first.process.ask_to_stop(Signal::TERM);
     let elected = second.says("elected");
     pace.add(asked, elected.mono_ns);
-    assert!(elected.number("token") > token);
+    assert_safe!(elected.number("token") > token);
     assert_eq!(first.says("resigned").number("token"), token);
     assert_eq!(first.process.exit_code(), 0);
     assert_eq!(cluster.history().pop().unwrap()["reason"], "resigned");

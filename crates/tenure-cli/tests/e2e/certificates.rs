@@ -3,6 +3,8 @@
 
 use std::{fs, sync::Arc};
 
+use tenure_testkit::assert_safe;
+
 use crate::support::{
     Cluster, DEMO,
     cluster::Plan,
@@ -69,7 +71,7 @@ fn nodes_with_certificates_elect_and_outlive_a_leader_and_a_ca() {
     let refused = tenure(&kept).url(&plain_url(&cluster)).run().expect(5);
     refused.explains(&["CA", "--certs"]);
     let third = cluster.move_leader(&cluster.another(&[&second.id]));
-    assert!(third > second.token);
+    assert_safe!(third > second.token);
 }
 
 #[test]

@@ -24,6 +24,7 @@ use tenure_quorum::{
     storage::{DataDir, Identity},
 };
 use tenure_replica::Wish;
+use tenure_testkit::assert_safe;
 
 use crate::support::{
     Cluster, DEMO,
@@ -80,7 +81,7 @@ fn the_directory_of_others_is_refused_and_left_alone() {
     not_one.expect(2).explains(&["is not a directory"]);
 
     cluster.start_node("n1");
-    assert!(cluster.leader_after(token).token > token);
+    assert_safe!(cluster.leader_after(token).token > token);
     assert_eq!(cluster.history()[0]["token"], token);
 }
 

@@ -4,6 +4,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 use rustix::process::Signal;
 use serde_json::Value;
+use tenure_testkit::assert_safe;
 
 use crate::support::{Candidate, DEMO, Pace, exclusivity, journal::Journal, tenure};
 
@@ -25,7 +26,7 @@ fn a_killed_holder_is_succeeded_at_once_and_a_paused_one_is_not() {
         let killed = holder.process.kill();
         let elected = waiting.says("elected");
         pace.add(killed, elected.mono_ns);
-        assert!(elected.number("token") > token);
+        assert_safe!(elected.number("token") > token);
         token = elected.number("token");
         holder = waiting;
     }

@@ -11,6 +11,7 @@ use std::{
 
 use rustix::process::Signal;
 use serde_json::json;
+use tenure_testkit::assert_safe;
 
 use crate::support::{
     DEMO, PATIENCE, allow_many_connections,
@@ -61,7 +62,7 @@ fn a_client_of_etcd_and_a_native_candidate_exclude_each_other() {
     assert_eq!(still["kv"]["create_revision"], elected["rev"]);
     ask(&other, "lease/revoke", &json!({ "ID": lease }));
     let next = native.says("elected").number("token");
-    assert!(next > token);
+    assert_safe!(next > token);
     let leads = ask(&other, "election/leader", &json!({ "name": base64(DEMO) }));
     assert_eq!(leads["kv"]["key"], base64(&format!("{DEMO}/native")));
     assert_eq!(ask(&other, "kv/txn", &fenced)["succeeded"].as_bool(), None);
@@ -104,7 +105,7 @@ fn whoever_contends_by_a_key_is_seen_and_leads_alone() {
     assert_eq!(said.next().unwrap().unwrap(), "counted 200");
     assert_eq!(status()["leader"]["token"], second);
     rustix::process::kill_process(pid, Signal::INT).unwrap();
-    assert!(next.says("elected").number("token") > second);
+    assert_safe!(next.says("elected").number("token") > second);
     elect.wait().unwrap();
     let past: Vec<_> = cluster.history().iter().map(|past| past["id"].clone()).collect();
     assert_eq!(past, ["native", "-4d"]);

@@ -8,6 +8,7 @@ use std::{
 };
 
 use serde_json::{Value, json};
+use tenure_testkit::assert_safe;
 
 use crate::support::{
     Cluster, PATIENCE,
@@ -130,7 +131,7 @@ fn no_acknowledged_write_is_lost_and_no_lease_ends_early() {
         }
     }
     for (revision, key) in &client.written {
-        assert_eq!(told.get(revision), Some(key), "revision {revision}");
+        assert_safe!(told.get(revision) == Some(key), "the write of revision {revision} is lost");
     }
 
     // Each node has everything, and what ends with the lease is there until that is over.
@@ -142,7 +143,7 @@ fn no_acknowledged_write_is_lost_and_no_lease_ends_early() {
         let found = found["kvs"].as_array().unwrap().iter();
         let found: Vec<_> = found.map(|kv| kv["key"].as_str().unwrap()).collect();
         let lost = client.written.values().find(|key| !found.contains(&key.as_str()));
-        assert_eq!(lost, None, "{name} has lost it");
+        assert_safe!(lost.is_none(), "{name} has lost {lost:?}");
         assert_eq!(post(&port, "kv/range", &leased).1["count"], "1", "{name}");
     }
     client.ask(&cluster, "lease/revoke", &json!({ "ID": LEASE }));

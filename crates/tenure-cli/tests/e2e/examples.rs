@@ -1,6 +1,7 @@
 //! The examples run as they are given to users.
 
 use std::{path::Path, process::Command};
+use tenure_testkit::assert_safe;
 
 #[test]
 fn the_story_of_the_paused_leader() {
@@ -19,7 +20,7 @@ fn the_story_of_the_paused_leader() {
             .collect();
         let [etcdctl, ours] = counts[..] else { panic!("two tools in {row:?}") };
         assert!(etcdctl > 0, "the example shows nothing: {said}");
-        assert_eq!(ours, 0, "{said}");
+        assert_safe!(ours == 0, "a former leader went on writing: {said}");
     }
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use rustix::process::Signal;
+use tenure_testkit::assert_safe;
 
 use crate::support::{
     DEMO, Pace,
@@ -106,7 +107,7 @@ fn a_ban_is_shown_with_its_length_and_can_be_lifted() {
     let lift = format!("unban {DEMO} {} --json", before.id);
     assert_eq!(cluster.tenure(&lift).ok().json()["was_banned"], true);
     assert_eq!(cluster.tenure(&lift).ok().json()["was_banned"], false);
-    assert!(cluster.move_leader(&before.id) > after.token);
+    assert_safe!(cluster.move_leader(&before.id) > after.token);
     cluster.tenure(&format!("unban nowhere {}", before.id)).run().expect(6);
 }
 
@@ -139,7 +140,7 @@ fn an_evicted_leader_is_banned_for_a_while() {
     assert_eq!(status["banned"], serde_json::json!([]));
     assert_eq!(cluster.leader(), after);
     let again = cluster.move_leader(&before.id);
-    assert!(again > after.token);
+    assert_safe!(again > after.token);
 }
 
 #[test]

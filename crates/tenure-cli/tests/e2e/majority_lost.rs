@@ -1,5 +1,7 @@
 //! More nodes die than the quorum can bear, up to all of them.
 
+use tenure_testkit::assert_safe;
+
 use crate::support::{DEMO, cluster::Plan};
 
 #[test]
@@ -74,7 +76,7 @@ fn nothing_acknowledged_is_lost_when_all_nodes_die() {
     let status = cluster.tenure(&format!("status {DEMO} --json")).run().expect(1).json();
     assert_eq!(status["paused"], true, "{status}");
     let after = cluster.history();
-    assert_eq!(after[..3], history[..]);
+    assert_safe!(after.starts_with(&history), "tenures are lost: {history:?}, then {after:?}");
     assert_eq!(after.len(), 4, "{after:?}");
     assert_eq!(after[3]["id"], leader.id.as_str());
     assert_eq!(after[3]["token"], leader.token);
@@ -103,5 +105,5 @@ fn tokens_go_on_through_many_restarts_of_everything() {
     let history = cluster.history();
     assert_eq!(history.len(), 3, "{history:?}");
     let tokens: Vec<_> = history.iter().map(|past| past["token"].as_u64().unwrap()).collect();
-    assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
+    assert_safe!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
 }

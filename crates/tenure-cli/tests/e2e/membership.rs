@@ -1,6 +1,7 @@
 //! Nodes come and go while elections go on.
 
 use rustix::process::Signal;
+use tenure_testkit::assert_safe;
 
 use crate::support::{Cluster, DEMO, Pace, cluster::Plan};
 
@@ -137,7 +138,7 @@ fn a_cluster_shrinks_to_one_and_grows_again() {
         cluster.becomes(name, "voter");
     }
     cluster.contends("n5");
-    assert!(cluster.move_leader("n5") > token);
+    assert_safe!(cluster.move_leader("n5") > token);
     let killed = cluster.raft_leader();
     cluster.kill(&killed);
     cluster.tenure(&format!("pause {DEMO}")).ok();

@@ -2,6 +2,8 @@
 
 use std::time::Instant;
 
+use tenure_testkit::assert_safe;
+
 use crate::support::{Cluster, DEMO, PATIENCE, Pace, cluster::Plan, tenure};
 
 /// Three voters, and two nodes without a log.
@@ -35,7 +37,7 @@ fn a_member_leads_and_its_death_is_proved_at_once() {
     cluster.everybody_says(&next);
     // The node comes back as the relay that it was, and leads again.
     cluster.start_node("n4");
-    assert!(cluster.move_leader("n4") > next.token);
+    assert_safe!(cluster.move_leader("n4") > next.token);
     assert_eq!(cluster.members()["n4"], "member");
 }
 

@@ -1,5 +1,7 @@
 //! `kill -9` of the quorum leader: no affair of the leaders of elections.
 
+use tenure_testkit::assert_safe;
+
 use crate::support::{DEMO, Pace, cluster::Plan};
 
 #[test]
@@ -24,7 +26,7 @@ fn the_death_of_the_quorums_leader_ends_nobody_elses_tenure() {
     }
     // Grants go on.
     let next = cluster.another(&[&leader.id]);
-    assert!(cluster.move_leader(&next) > leader.token);
+    assert_safe!(cluster.move_leader(&next) > leader.token);
 }
 
 #[test]

@@ -4,6 +4,7 @@
 use std::{fs, io::Write, os::unix::fs::chown, path::Path, process::Command, sync::Arc};
 
 use rustix::process::Signal;
+use tenure_testkit::assert_safe;
 
 use crate::support::{
     PATIENCE,
@@ -50,7 +51,7 @@ fn one_node_of_three_begins_anew_and_the_others_cannot_come_back() {
     cluster.start_node("n3");
     let after = cluster.leader_after(before.token);
     assert_eq!(after.id, "n3");
-    assert!(Some(after.token) > done["tokens_above"].as_u64());
+    assert_safe!(Some(after.token) > done["tokens_above"].as_u64());
     assert!(cluster.history().iter().any(|past| past["token"] == first.token));
 
     // Two of three: they would be a quorum.

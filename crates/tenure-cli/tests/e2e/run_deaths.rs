@@ -1,6 +1,7 @@
 //! `tenure run`: whatever is killed or stopped, two commands never run at once.
 
 use rustix::process::Signal;
+use tenure_testkit::assert_safe;
 
 use crate::support::{
     Cluster, DEMO, Pace, cannot,
@@ -259,7 +260,7 @@ fn a_freeze_that_outlasts_the_lease_is_a_loss_and_not_the_end() {
     first.process.signal(Signal::CONT);
     let lost = first.says_from(from, "lost");
     assert_eq!((lost.number("token"), lost.text("reason")), (token, "stalled"));
-    assert!(first.says_from(from, "child_started").number("token") > token);
+    assert_safe!(first.says_from(from, "child_started").number("token") > token);
     cluster.journal.wait(from, "the command again", |line| line.text("text") == "runs");
     witness.saw_one_at_a_time(2);
     first.process.ask_to_stop(Signal::TERM);

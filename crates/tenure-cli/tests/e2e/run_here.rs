@@ -4,6 +4,7 @@
 use std::{path::PathBuf, sync::Arc};
 
 use rustix::process::Signal;
+use tenure_testkit::assert_safe;
 
 use crate::support::{
     journal::Journal,
@@ -76,7 +77,7 @@ fn another_home_is_no_other_election() {
     old.ask_to_stop(Signal::TERM);
     old.exit_code();
     let next = journal.wait(from, "the next grant", |line| line.event == "elected");
-    assert!(next.number("token") > token, "tokens only rise");
+    assert_safe!(next.number("token") > token, "tokens only rise");
     assert_eq!(waits.exit_code(), 0);
 }
 

@@ -3,6 +3,7 @@
 use std::{path::Path, sync::Arc};
 
 use rustix::process::Signal;
+use tenure_testkit::assert_safe;
 
 use crate::support::{
     DEMO,
@@ -29,7 +30,7 @@ fn later_versions_run_and_earlier_ones_say_that_they_did_not() {
     let slot = |slot: &str| job(dir.path(), &format!("--once-per {slot}"));
     for version in ["v1.9.0", "v1.10.0", "v1.11.0"] {
         assert_eq!(slot(version).expect(0).out, format!("{version}\n"));
-        assert_eq!(slot(version).expect(0).out, "");
+        assert_safe!(slot(version).expect(0).out.is_empty(), "the slot ran twice");
     }
     let passed = slot("v1.9.5").expect(119);
     assert!(passed.err.contains("v1.11.0") && passed.err.contains("--again"), "{passed:?}");
@@ -38,7 +39,7 @@ fn later_versions_run_and_earlier_ones_say_that_they_did_not() {
     assert!(again.out == "v1.9.5\n" && again.err.contains("runs slot v1.9.5"), "{again:?}");
     // As the version before this one has recorded it.
     std::fs::write(dir.path().join("elections/job.slot"), "7 2026-12-17\n").unwrap();
-    assert_eq!(slot("2026-12-17").expect(0).out, "");
+    assert_safe!(slot("2026-12-17").expect(0).out.is_empty(), "the slot ran twice");
     assert_eq!(slot("2026-12-18").expect(0).out, "2026-12-18\n");
 }
 
@@ -86,7 +87,7 @@ fn what_was_never_started_does_not_use_up_its_slot() {
     let words = "--once-per 2026-12-17 --on-promote false";
     run(dir.path(), words).arg("--").arg(&script).run().expect(125);
     assert_eq!(today().expect(0).out, "ran\n");
-    assert_eq!(today().expect(0).out, "");
+    assert_safe!(today().expect(0).out.is_empty(), "the slot ran twice");
 }
 
 /// Regression: elected again, the instance found its own slot taken, and ended with 0 as if the
@@ -156,5 +157,5 @@ fn who_ends_before_the_command_begins_gives_the_slot_back_or_says_how_to_run_it(
     let undone = job(dir.path(), slot).expect(119);
     assert!(undone.out.is_empty() && undone.err.contains("did not end well"), "{undone:?}");
     assert_eq!(job(dir.path(), &format!("{slot} --again")).expect(0).out, "tick-1\n");
-    assert_eq!(job(dir.path(), slot).expect(0).out, "");
+    assert_safe!(job(dir.path(), slot).expect(0).out.is_empty(), "the slot ran twice");
 }

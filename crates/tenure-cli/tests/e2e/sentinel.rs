@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rustix::process::Signal;
-use tenure_testkit::servers::Sentinels;
+use tenure_testkit::{assert_safe, servers::Sentinels};
 
 use crate::support::{
     DEMO,
@@ -33,7 +33,7 @@ fn a_failover_that_loses_a_fresh_lease_is_no_alarm_and_the_instance_leads_again(
     redis.servers[0].kill();
     redis.wait_for_switch(0).unwrap();
 
-    assert!(second.says_from(mark, "elected").number("token") > token);
+    assert_safe!(second.says_from(mark, "elected").number("token") > token);
     let events = second.events();
     assert!(events.iter().all(|line| line.event != "safety_alarm"), "{events:?}");
 }

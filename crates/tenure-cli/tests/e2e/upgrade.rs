@@ -4,6 +4,7 @@
 use std::{fs, path::Path, process::Command, sync::Arc};
 
 use serde_json::Value;
+use tenure_testkit::assert_safe;
 
 use crate::support::{
     command::tenure,
@@ -61,5 +62,5 @@ fn the_data_of_released_nodes_opens_whole() {
     assert!(again.err.contains("was taken before"), "{again:?}");
     let token = tenure(&format!("run billing {FAST} -- sh -c")).arg("echo $TENURE_TOKEN").url(&url);
     let token = token.ok().out.trim().parse::<u64>().unwrap();
-    assert!(token > last, "{token} after {last}");
+    assert_safe!(token > last, "{token} after {last}");
 }

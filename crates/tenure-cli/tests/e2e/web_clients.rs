@@ -10,6 +10,7 @@ use std::{
 };
 
 use rustix::process::Signal;
+use tenure_testkit::assert_safe;
 
 use crate::support::{
     cluster::Plan,
@@ -61,7 +62,7 @@ fn python_and_javascript_lead_one_after_the_other_and_never_together() {
     // A leader that stands still loses its lease, and knows that when it goes on.
     first.signal(Signal::STOP);
     let follows = wait(&heard, "b", "leads");
-    assert!(follows.number("token") > leads.number("token"));
+    assert_safe!(follows.number("token") > leads.number("token"));
     first.signal(Signal::CONT);
     wait(&heard, "a", "stopped");
     first.kill();
@@ -87,7 +88,7 @@ fn python_and_javascript_lead_one_after_the_other_and_never_together() {
         (times[0], times[times.len() - 1])
     };
     let [a, b, c] = ["a", "b", "c"].map(acts);
-    assert!(a.1 < b.0 && b.1 < c.0, "two acted at once: {a:?} {b:?} {c:?}");
+    assert_safe!(a.1 < b.0 && b.1 < c.0, "two acted at once: {a:?} {b:?} {c:?}");
     for watcher in &watchers {
         heard.wait(0, "the last leader, seen by a watcher", |line| {
             line.node == watcher.name && line.body["leader"]["id"] == "c"

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use serde_json::json;
+use tenure_testkit::assert_safe;
 
 use crate::support::{
     DEMO, browser::Browser, cluster::Plan, journal::now, ports::free_address, web::Web,
@@ -38,7 +39,7 @@ fn a_killed_leader_is_replaced_on_the_page_and_keys_are_enough() {
     let elected = cluster.journal.wait(0, "the next leader", |line| {
         line.event == "elected" && line.node == next.id && line.mono_ns > killed
     });
-    assert!(elected.number("token") > leader.token);
+    assert_safe!(elected.number("token") > leader.token);
     browser.shows("One more failure, and no quorum is left");
 
     // Without a mouse: to the election, and to its first button behind the navigation.

@@ -1,4 +1,4 @@
-//! What the packages for other languages ask of a port: see `internals/clients.md`.
+//! What the packages for other languages ask of a port: see `docs/client-protocol.md`.
 
 use std::{
     fs,
@@ -13,7 +13,7 @@ use std::{
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tenure_quorum::transport::this_host;
-use tenure_testkit::servers::Redis;
+use tenure_testkit::{assert_safe, servers::Redis};
 
 use crate::support::{
     Cluster,
@@ -28,6 +28,20 @@ use crate::support::{
 const PATH: &str = "/v1/elections/jobs/candidates";
 /// A lease that no test outlasts: who leads next was not elected because it ran out.
 const LONG: &str = "checks=true&ttl_ms=600000";
+
+/// What a port offers at every store.
+const CAPABILITIES: [&str; 10] = [
+    "candidates",
+    "pid",
+    "hang_ms",
+    "wait_ms",
+    "slot",
+    "grant",
+    "port",
+    "timeout_ms",
+    "result",
+    "slot_since",
+];
 
 /// A candidate whose connection belongs to this process.
 struct Client {
@@ -122,8 +136,7 @@ fn own_pid() -> String {
 fn only_the_process_that_holds_the_connection_is_watched_and_may_be_busy() {
     let cluster = cluster(1);
     let web = Web::of(&cluster, "n1");
-    let all = json!(["candidates", "pid", "hang_ms", "wait_ms", "slot", "resume"]);
-    assert_eq!(web.get("/v1").ok()["can"], all);
+    assert_eq!(web.get("/v1").ok()["can"], json!([&CAPABILITIES[..], &["resume"]].concat()));
     let (pid, parent) = (std::process::id(), std::os::unix::process::parent_id());
     for (id, claim, ends, hang) in [
         ("a", own_pid(), "process", 900_000),
@@ -206,10 +219,10 @@ fn who_does_not_wait_is_told_so_and_a_slot_is_taken_once() {
     }
     assert_eq!(web.get("/v1/elections/jobs").ok()["candidates"], 1);
     first.release(token);
-    for slot in ["slot=2026-12-25T10", "slot=2026-12-25T09"] {
+    for slot in ["slot=2026-12-25T10", "slot=2026-12-25T09", "slot=2027&slot_since=2026-12-25T10"] {
         assert_eq!(attempt("b", slot).err().unwrap(), "slot_taken", "{slot}");
     }
-    let mut second = attempt("b", "slot=2026-12-25T11").unwrap();
+    let mut second = attempt("b", "slot=2026-12-25T12&slot_since=2026-12-25T11").unwrap();
     let (token, _) = second.leads();
     std::thread::scope(|scope| {
         // Regression: a candidate that had left was elected later, and took its slot along.
@@ -220,7 +233,7 @@ fn who_does_not_wait_is_told_so_and_a_slot_is_taken_once() {
         let waits = scope.spawn(|| attempt("c", "wait_ms=600000").unwrap().leads());
         until("c", || (web.get("/v1/elections/jobs").ok()["candidates"] == 2).then_some(()));
         second.release(token);
-        assert!(waits.join().unwrap().0 > token);
+        assert_safe!(waits.join().unwrap().0 > token);
     });
 }
 
@@ -328,6 +341,87 @@ fn a_port_that_is_stopped_takes_those_that_wait_out_of_the_queue() {
     next.leads();
 }
 
+#[test]
+fn first_line_grants_a_single_attempt_and_other_ports_redirect_its_requests() {
+    let cluster = cluster(3);
+    let holder = Web::of(&cluster, "n1");
+    let other = Web::of(&cluster, "n2");
+    let query = format!("{LONG}&grant=true&resumable=true&slot=1");
+    let sent = Instant::now();
+    let mut client = Client::contend(&holder, "a", &query);
+    let first = client.terms.clone();
+    let (token, key) = client.leads();
+    assert_eq!(first["token"], token);
+    assert_eq!(first["resume"], key);
+    let valid = Duration::from_millis(first["valid_ms"].as_u64().unwrap());
+    assert!(valid > Duration::from_secs(500) && valid < Duration::from_secs(600) + sent.elapsed());
+    let waiting = Client::contend(&other, "b", &format!("{LONG}&grant=true"));
+    assert_eq!(waiting.terms["valid_ms"], Value::Null);
+
+    // The other port must not apply the request to a candidate of its own either.
+    let port = first["port"].as_str().unwrap();
+    for id in ["a", "b"] {
+        let check = other.post(&format!("{PATH}/{id}/check?port={port}"), "");
+        assert_eq!(check.problem(421), "wrong_port");
+        assert!(check.head.contains("connection: close"), "{check:?}");
+        let release = other.ask(&format!("DELETE {PATH}/{id}?port={port}"), "", "");
+        assert_eq!(release.problem(421), "wrong_port");
+    }
+    assert_eq!(waiting.check()["leads"], false);
+    assert_eq!(holder.post(&format!("{PATH}/a/check?port={port}"), "").ok()["token"], token);
+    let release = format!("DELETE {PATH}/a?token={token}&port={port}");
+    assert_eq!(holder.ask(&format!("{release}&result=maybe"), "", "").problem(400), "bad_request");
+    holder.ask(&format!("{release}&result=ok"), "", "").ok();
+    client.hears("left");
+}
+
+#[test]
+fn port_without_quorum_rejects_early_and_releases_its_waiting_candidates() {
+    let mut cluster = cluster(3);
+    let web = Web::of(&cluster, "n1");
+    let _leader = Client::contend(&web, "a", LONG);
+    let duplicate = Client::attempt(&web, "a", &format!("{LONG}&wait_ms=0&timeout_ms=5000"));
+    assert_eq!(duplicate.err().unwrap(), "duplicate");
+    let mut waiting = Client::contend(&web, "b", "ttl_ms=2000&timeout_ms=5000");
+    cluster.pause("n2");
+    cluster.pause("n3");
+    let sent = Instant::now();
+    let attempt = Client::attempt(&web, "c", &format!("{LONG}&slot=1&timeout_ms=200"));
+    assert_eq!(attempt.err().unwrap(), "no_quorum");
+    assert!(sent.elapsed() < Duration::from_secs(5), "it waited for the default timeout");
+    waiting.hears("left");
+}
+
+/// The first command of the packages' READMEs.
+#[test]
+fn node_without_id_keeps_its_name_and_is_found_by_other_commands() {
+    let home = tempfile::tempdir().unwrap();
+    let tenure = |args: &[&str]| {
+        let mut command = program();
+        command.args(args).env("XDG_STATE_HOME", home.path());
+        command
+    };
+    let name_file = home.path().join("tenure/node-name");
+    let host = rustix::system::uname().nodename().to_str().unwrap().to_owned();
+    for name in [&host, "former-host-name"] {
+        let http = free_address();
+        let mut node = tenure(&["node", "--json", "--listen", &free_address(), "--http", &http]);
+        // Inside `tenure run`, TENURE_ID names a candidate, not a node.
+        node.env("TENURE_EVENT", "start").env("TENURE_ID", "outer");
+        let journal = Arc::new(Journal::default());
+        let _node = Process::start(name, node, &home.path().join("log"), &journal);
+        journal.wait(0, "its start", |line| line.event == "node_started");
+        assert!(home.path().join("tenure/nodes").join(name).join("identity.json").exists());
+        assert_eq!(fs::read_to_string(&name_file).unwrap().trim(), name);
+        let web = Web::at(&http);
+        web.becomes("/readyz", 200);
+        let _client = Client::contend(&web, "a", LONG);
+        let listed = tenure(&["ls"]).output().unwrap();
+        assert!(String::from_utf8_lossy(&listed.stdout).contains("jobs"), "{listed:?}");
+        fs::write(&name_file, "former-host-name\n").unwrap();
+    }
+}
+
 fn agent(url: &str, dir: &std::path::Path) -> (Process, Web) {
     let (http, mut command) = (free_address(), program());
     command.args(["agent", "--json", "--url", url, "--http", &http]);
@@ -384,8 +478,7 @@ fn an_agent_elects_on_redis_and_says_what_it_cannot_do() {
     let redis = Redis::start(dir.path(), &["save", ""]).unwrap();
     let (_agent, web) = agent(&format!("{}?longest=5s", redis.url()), dir.path());
     web.becomes("/readyz", 200);
-    let can =
-        json!({ "store": "redis", "can": ["candidates", "pid", "hang_ms", "wait_ms", "slot"] });
+    let can = json!({ "store": "redis", "can": CAPABILITIES });
     let told = web.get("/v1").ok();
     assert_eq!((&told["store"], &told["can"]), (&can["store"], &can["can"]));
     let how = format!("checks=true&resumable=true&hang_ms=600000&{}", own_pid());
@@ -398,7 +491,7 @@ fn an_agent_elects_on_redis_and_says_what_it_cannot_do() {
     first.release(token);
     let mut second = attempt("slot=1").unwrap();
     let (later, _) = second.leads();
-    assert!(later > token);
+    assert_safe!(later > token);
     second.release(later);
     assert_eq!(attempt("slot=1").err().unwrap(), "slot_taken");
 }

@@ -1,21 +1,18 @@
 //! Many at once.
 
 use std::{
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicUsize, Ordering::SeqCst},
-    },
+    sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
-use tenure::{Elector, Token};
+use tenure::{Elector, Lead, Token};
 use tokio::task::JoinSet;
 
 use super::{
     Store,
     electors::{campaign, elected, elector},
 };
-use crate::PATIENCE;
+use crate::{PATIENCE, assert_safe};
 
 /// Sessions that begin at the same time: they all contend at once, but a server on two
 /// processors takes its time to greet them.
@@ -27,11 +24,20 @@ const ELECTIONS: usize = 1000;
 
 #[derive(Debug, Default)]
 struct Ring {
-    inside: AtomicUsize,
+    latest: Mutex<Option<Lead>>,
     tokens: Mutex<Vec<Token>>,
 }
 
 impl Ring {
+    /// Records a new tenure. One that expired before its task ran says nothing about the order.
+    fn enter(&self, lead: Lead) {
+        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let Ok(token) = lead.check() else { return };
+        let previous = latest.replace(lead);
+        assert_safe!(previous.is_none_or(|lead| lead.check().is_err()), "two leaders at once");
+        self.tokens().push(token);
+    }
+
     fn tokens(&self) -> std::sync::MutexGuard<'_, Vec<Token>> {
         self.tokens.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -59,11 +65,8 @@ pub async fn a_crowd_is_led_by_one(store: &Store, candidates: usize) {
         running.spawn(async move {
             let mut campaign = campaign(&elector, "crowd", &format!("c{at}"));
             let leadership = campaign.elected().await.unwrap_or_else(|error| panic!("{error}"));
-            assert_eq!(ring.inside.fetch_add(1, SeqCst), 0, "two leaders at once");
+            ring.enter(leadership.lead());
             tokio::time::sleep(store.ttl / 64).await;
-            ring.tokens().push(leadership.token());
-            // Lost, it says so before somebody else can lead.
-            ring.inside.fetch_sub(1, SeqCst);
             leadership.resign();
         });
     }
@@ -81,7 +84,7 @@ pub async fn a_crowd_is_led_by_one(store: &Store, candidates: usize) {
     }
     running.shutdown().await;
     let tokens = ring.tokens().clone();
-    assert!(tokens.is_sorted_by(|one, next| one < next), "tokens fall: {tokens:?}");
+    assert_safe!(tokens.is_sorted_by(|one, next| one < next), "tokens fall: {tokens:?}");
     electors.iter().for_each(Elector::close);
 }
 

@@ -7,7 +7,7 @@ use tenure::{
 };
 
 use super::Store;
-use crate::PATIENCE;
+use crate::{PATIENCE, assert_safe, safety::VIOLATION};
 
 /// An elector, as soon as the store has time for one more.
 pub(super) async fn elector(store: &Store) -> Elector {
@@ -72,6 +72,8 @@ pub async fn only_one_of_many_leads(store: &Store) {
             }
         }
     }
+    let valid = leaders.iter().rev().filter(|leader| leader.check().is_ok()).count();
+    assert_safe!(valid <= 1, "two leaders: {leaders:?}");
     assert_eq!(leaders.len(), 1, "leaders after four leases: {leaders:?}");
     assert!(leaders[0].check().is_ok(), "the lease was not renewed: {:?}", leaders[0].check());
 }
@@ -88,7 +90,7 @@ pub async fn tokens_rise_over_tenures(store: &Store) {
             let mut campaign = campaign(&elector, "rising", &format!("c{round}"));
             let leadership = elected(&mut campaign).await;
             let token = leadership.token();
-            assert!(token > last, "token {token} after {last} in round {round}, turn {turn}");
+            assert_safe!(token > last, "token {token} after {last} in round {round}, turn {turn}");
             last = token;
             leadership.resign();
             campaign.withdraw(PATIENCE).await;
@@ -110,12 +112,13 @@ pub async fn hand_over_by_resigning(store: &Store) {
         let leadership = elected(&mut one).await;
         let mut two = campaign(&second, &election, "two");
         let waits = tokio::time::timeout(store.ttl / 2, two.elected()).await;
-        assert!(waits.is_err(), "two leaders: {waits:?}");
+        assert_safe!(waits.is_err() || leadership.check().is_err(), "two leaders: {waits:?}");
+        assert!(waits.is_err(), "the leader lost its lease: {waits:?}");
         let (token, begun) = (leadership.token(), Instant::now());
         leadership.resign();
         let next = elected(&mut two).await;
         best = best.min(begun.elapsed());
-        assert!(next.token() > token);
+        assert_safe!(next.token() > token);
     }
     assert!(best < store.ttl / 4, "the fastest hand-over took {best:?} of {:?}", store.ttl);
 }
@@ -180,7 +183,10 @@ pub async fn duplicates_never_lead_together(store: &Store) {
         Ok(Err(Error::Refused(Refusal::DuplicateCandidate { .. }))) => {
             two = campaign(&second, "twins", "other");
         }
-        Ok(other) => panic!("the same id twice: {other:?}"),
+        Ok(other) => {
+            assert_safe!(other.is_err() || leadership.check().is_err(), "two leaders: {other:?}");
+            panic!("the same id twice: {other:?}")
+        }
     }
     assert!(leadership.check().is_ok(), "{:?}", leadership.check());
     let token = leadership.token();
@@ -198,7 +204,8 @@ pub async fn withdrawing_leaves_the_queue(store: &Store) {
     let leadership = elected(&mut one).await;
     let mut two = campaign(&second, "withdrawing", "two");
     let waits = tokio::time::timeout(store.ttl / 4, two.elected()).await;
-    assert!(waits.is_err(), "two leaders: {waits:?}");
+    assert_safe!(waits.is_err() || leadership.check().is_err(), "two leaders: {waits:?}");
+    assert!(waits.is_err(), "the leader lost its lease: {waits:?}");
     let mut three = campaign(&third, "withdrawing", "three");
     two.withdraw(PATIENCE).await;
     leadership.resign();
@@ -270,7 +277,7 @@ pub async fn slots_are_taken_once(store: &Store) {
         let leadership = elected(&mut campaign).await;
         if let Some((slot, token)) = last {
             let Taken::Before(before) = take(&leadership, slot).await else {
-                panic!("{slot} was taken twice")
+                panic!("{VIOLATION}: {slot} was taken twice")
             };
             assert_eq!((before.name.as_str(), before.token), (slot, token));
         }
@@ -278,7 +285,8 @@ pub async fn slots_are_taken_once(store: &Store) {
             let newest = last.as_ref().is_none_or(|(last, _)| slot > *last);
             let own = last == Some((slot, leadership.token()));
             let taken = take(&leadership, slot).await;
-            assert_eq!(taken == Taken::Ours, newest || own, "{id} takes {slot} after {last:?}");
+            let is_ours = taken == Taken::Ours;
+            assert_safe!(is_ours == (newest || own), "{id} takes {slot} after {last:?}");
             if newest {
                 last = Some((slot, leadership.token()));
             }

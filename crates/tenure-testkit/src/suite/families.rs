@@ -13,7 +13,7 @@ use tokio::{
 };
 
 use super::{Store, electors::elector};
-use crate::PATIENCE;
+use crate::{PATIENCE, assert_safe};
 
 const PARTITIONS: u32 = 8;
 
@@ -29,9 +29,9 @@ impl Board {
     fn begin(self: &Arc<Self>, partition: u32, who: &'static str, lead: &Lead) -> Entry {
         let token = lead.check().expect("it was granted just now");
         let before = lock(&self.tokens).insert(partition, token);
-        assert!(before.is_none_or(|before| before < token), "tokens of {partition} fall");
+        assert_safe!(before.is_none_or(|before| before < token), "tokens of {partition} fall");
         let other = lock(&self.working).insert(partition, who);
-        assert_eq!(other, None, "two work on {partition}");
+        assert_safe!(other.is_none(), "{who} and {other:?} work on {partition}");
         self.changes.send_modify(|count| *count += 1);
         Entry(Arc::clone(self), partition)
     }

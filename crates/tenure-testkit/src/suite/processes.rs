@@ -5,7 +5,7 @@ use std::{path::Path, time::Duration};
 use rustix::process::Signal;
 
 use super::Store;
-use crate::candidate::Candidate;
+use crate::{assert_safe, candidate::Candidate};
 
 /// Starts candidates of one election that nobody else contends for.
 struct Starter<'a> {
@@ -43,7 +43,7 @@ pub fn killed_holder_is_succeeded(store: &Store, program: &Path, attempt: u32) {
         waiting.says("campaigning");
         let killed = holder.kill();
         let elected = waiting.says("elected");
-        assert!(elected.token > token, "token {} after {token}", elected.token);
+        assert_safe!(elected.token > token, "token {} after {token}", elected.token);
         best = best.min(Duration::from_nanos(elected.mono_ns.saturating_sub(killed)));
         token = elected.token;
         holder = waiting;
@@ -69,7 +69,7 @@ pub fn a_proved_death_is_succeeded_at_once(store: &Store, program: &Path, attemp
         std::thread::sleep(store.ttl / 2);
         let killed = holder.kill();
         let elected = waiting.says("elected");
-        assert!(elected.token > token, "token {} after {token}", elected.token);
+        assert_safe!(elected.token > token, "token {} after {token}", elected.token);
         best = best.min(Duration::from_nanos(elected.mono_ns.saturating_sub(killed)));
         token = elected.token;
         holder = waiting;
@@ -100,7 +100,7 @@ pub fn resigns_on_request(store: &Store, program: &Path, attempt: u32) {
     let elected = waiting.says("elected");
     let took = Duration::from_nanos(elected.mono_ns.saturating_sub(asked));
     assert!(took < store.ttl * 3 / 4, "the successor came after {took:?} of {:?}", store.ttl);
-    assert!(elected.token > token);
+    assert_safe!(elected.token > token);
     holder.says("left");
 }
 
@@ -125,11 +125,11 @@ pub fn paused_holder_notices_first(store: &Store, program: &Path, attempt: u32) 
         return;
     }
     let elected = waiting.says("elected");
-    assert!(elected.token > token);
+    assert_safe!(elected.token > token);
     holder.signal(Signal::CONT);
     let next = holder.next();
     assert!(next.event.starts_with("lost:") && next.token == token, "{next:?}");
     // The old holder has lost, not resigned: it goes on contending.
     drop(waiting);
-    assert!(holder.says("elected").token > elected.token);
+    assert_safe!(holder.says("elected").token > elected.token);
 }

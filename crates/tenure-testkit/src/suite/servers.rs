@@ -5,6 +5,7 @@ use std::{path::Path, time::Duration};
 use rustix::process::Signal;
 
 use super::Store;
+use crate::assert_safe;
 use crate::candidate::{Candidate, Line};
 
 /// One tenure as its holder told it: when it was told to lead, and when it last acted.
@@ -85,9 +86,9 @@ impl Pair {
         self.tenures.sort_by_key(|tenure| tenure.from);
         for pair in self.tenures.windows(2) {
             let [one, next] = pair else { continue };
-            assert!(next.token > one.token, "tokens fall: {:?}", self.tenures);
+            assert_safe!(next.token > one.token, "tokens fall: {:?}", self.tenures);
             let over = one.to.is_some_and(|to| to <= next.from);
-            assert!(over, "two leaders at once: {:?}", self.tenures);
+            assert_safe!(over, "two leaders at once: {:?}", self.tenures);
         }
     }
 }

@@ -15,6 +15,7 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process};
 use tenure::fence;
 use tenure_testkit::{
+    assert_safe,
     candidate::Candidate,
     servers::{Postgres, Server, free_port},
 };
@@ -80,7 +81,7 @@ fn story_of(dir: &Path, effect: impl Fn(&str) -> String) -> (Output, Output) {
     waiting.says("campaigning");
     old.signal(Signal::STOP);
     let new = Leader::elected(waiting, &effect("new"));
-    assert!(new.token > old.token);
+    assert_safe!(new.token > old.token);
     let second = new.act();
     old.signal(Signal::CONT);
     let first = old.act();

@@ -14,7 +14,7 @@ use rustix::process::Signal;
 use serde_json::json;
 use tenure::Elector;
 use tenure_testkit::{
-    PATIENCE,
+    PATIENCE, assert_safe,
     candidate::{Candidate, monotonic_nanos},
     proxy::Proxy,
     servers::{Kubernetes, others},
@@ -99,7 +99,7 @@ impl Field<'_> {
                 *counts.entry((before.is_ours, before.fate, leader.is_ours)).or_insert(0) += 1;
             }
             if leader.is_ours {
-                assert!(elected.token > token, "{elected:?} after {token}");
+                assert_safe!(elected.token > token, "{elected:?} after {token}");
                 token = elected.token;
             }
             members.push(join(leader.is_ours));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tenure::Elector;
 use tenure_testkit::{
-    PATIENCE,
+    PATIENCE, assert_safe,
     candidate::{Candidate, monotonic_nanos},
     servers::Kubernetes,
     stall::steadily,
@@ -48,7 +48,10 @@ fn annotations_neither_end_nor_lengthen_it(server: &Kubernetes, name: &str) {
     leader.kill();
     until("a successor", || {
         annotate();
-        waiter.says_within("elected", TTL / 4).inspect(|it| assert!(it.token > token)).is_some()
+        waiter
+            .says_within("elected", TTL / 4)
+            .inspect(|it| assert_safe!(it.token > token))
+            .is_some()
     });
 }
 
@@ -59,7 +62,7 @@ fn it_is_waited_out(server: &Kubernetes, name: &str, words: &str) {
     let meddled = monotonic_nanos();
     server.kubectl(&words.replace("NAME", name), "").unwrap();
     let next = waiter.says("elected");
-    assert!(next.token > token);
+    assert_safe!(next.token > token);
     // The leader's last renewal may have left a sixth of a lease before it was stopped.
     assert!(
         Duration::from_nanos(next.mono_ns - meddled) >= TTL * 3 / 4,

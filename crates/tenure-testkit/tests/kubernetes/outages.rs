@@ -8,7 +8,7 @@ use std::{
 
 use serde_json::json;
 use tenure_testkit::{
-    PATIENCE,
+    PATIENCE, assert_safe,
     proxy::Proxy,
     servers::Kubernetes,
     stall::steadily,
@@ -87,7 +87,7 @@ fn an_api_server_that_forbids_restarts_and_is_busy() {
     leads_on(&server, "kept", &leader);
     assert_eq!(waiter.has_said(), None, "it waits for the leader's ttl, not for its own");
     leader.signal(rustix::process::Signal::TERM);
-    assert!(waiter.says("elected").token > token);
+    assert_safe!(waiter.says("elected").token > token);
     drop(waiter);
 
     let leader = candidate(&url, "busy", "leader", Duration::from_secs(14));

@@ -8,7 +8,7 @@ use tenure_core::{
     backend::{Bid, Connect},
     timing::Ttl,
 };
-use tenure_testkit::{candidate::monotonic_nanos, servers::Postgres};
+use tenure_testkit::{assert_safe, candidate::monotonic_nanos, servers::Postgres};
 
 use super::candidate;
 
@@ -33,7 +33,7 @@ async fn a_clock_set_forward_gives_a_waiting_candidate_nothing_early() {
     let over = asked + Duration::from_secs_f64(left).as_nanos() as u64;
     server.set_clock("+1h").expect("a clock");
     let elected = waiting.says("elected");
-    assert!(elected.token > token);
+    assert_safe!(elected.token > token);
     let early = Duration::from_nanos(over.saturating_sub(elected.mono_ns));
     assert!(early.is_zero(), "a second leader, {early:?} before the first lease was over");
     let took = Duration::from_nanos(elected.mono_ns.saturating_sub(asked));
@@ -80,7 +80,7 @@ async fn a_clock_set_back_neither_ends_a_lease_nor_keeps_it_for_ever() {
     server.set_clock("-1h").expect("a clock");
     let killed = holder.kill();
     let elected = waiting.says("elected");
-    assert!(elected.token > token, "tokens do not go back with the clock");
+    assert_safe!(elected.token > token, "tokens do not go back with the clock");
     let took = Duration::from_nanos(elected.mono_ns.saturating_sub(killed));
     assert!(took < TTL * 3, "nobody led for {took:?} of {TTL:?}");
 }
@@ -101,5 +101,5 @@ async fn a_clock_set_back_prolongs_nothing_that_is_waited_for() {
     }
     server.set_clock("-1h").expect("a clock");
     let next = candidate(&server.url(), "waited", "b", TTL);
-    assert!(next.says("elected").token > token);
+    assert_safe!(next.says("elected").token > token);
 }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tenure_testkit::assert_safe;
+
 use super::{TTL, candidate, connected, server};
 
 /// Waits until the holder's lease was renewed after this moment of the server's clock.
@@ -35,7 +37,7 @@ async fn a_server_that_crashes_and_comes_back_costs_no_leadership() {
     // Resigning is heard over the connections that were made anew.
     let asked = holder.signal(rustix::process::Signal::TERM);
     let elected = waiting.says("elected");
-    assert!(elected.token > token);
+    assert_safe!(elected.token > token);
     let took = Duration::from_nanos(elected.mono_ns.saturating_sub(asked));
     assert!(took < ttl / 4, "the hand-over took {took:?} of {ttl:?}");
     holder.kill();
@@ -63,7 +65,7 @@ async fn a_server_that_stands_still_longer_than_the_lease_ends_it() {
         }
         std::thread::sleep(Duration::from_millis(2));
     };
-    assert!(elected.token > token, "token {} after {token}", elected.token);
+    assert_safe!(elected.token > token, "token {} after {token}", elected.token);
     assert!(elected.mono_ns > lost.mono_ns);
 }
 
@@ -131,7 +133,7 @@ async fn connections_that_are_cut_cost_nothing() {
     }
     assert_eq!(holder.has_said(), None, "the holder gave up");
     holder.signal(rustix::process::Signal::TERM);
-    assert!(waiting.says("elected").token > token);
+    assert_safe!(waiting.says("elected").token > token);
 }
 
 /// Somebody's open transaction on the table must not make a holder believe in anything, nor
@@ -146,7 +148,7 @@ async fn a_table_that_somebody_locks_is_waited_for_no_longer_than_a_lease() {
         .sql(&format!("BEGIN; LOCK TABLE tenure_lease; SELECT pg_sleep({seconds}); COMMIT"))
         .expect("a lock");
     assert_eq!(holder.next().event, "lost:expired");
-    assert!(holder.says("elected").token > token);
+    assert_safe!(holder.says("elected").token > token);
 }
 
 #[tokio::test]
@@ -167,7 +169,7 @@ async fn a_named_successor_goes_first() {
     let waits = tokio::time::timeout(TTL / 3, async {
         tokio::select! { _ = two.elected() => (), _ = three.elected() => () }
     });
-    assert!(waits.await.is_err(), "two leaders");
+    assert_safe!(waits.await.is_err() || leadership.check().is_err(), "two leaders");
     let begun = std::time::Instant::now();
     leadership.transfer(name("three"));
     let next = three.elected().await.expect("leadership");
@@ -181,7 +183,8 @@ async fn a_named_successor_goes_first() {
     let mut one = start(0, "absent");
     let leadership = one.elected().await.expect("leadership");
     let mut two = start(1, "absent");
-    assert!(tokio::time::timeout(TTL / 4, two.elected()).await.is_err(), "two leaders");
+    let waits = tokio::time::timeout(TTL / 4, two.elected()).await;
+    assert_safe!(waits.is_err() || leadership.check().is_err(), "two leaders");
     let begun = std::time::Instant::now();
     leadership.transfer(name("nobody"));
     let over = "SELECT expires_at = 'epoch' FROM tenure_lease WHERE election = 'absent'";

@@ -11,7 +11,7 @@ use tenure_core::{
     backend::{Backend, Bid, Change, Connect, Hold, Holding, StoreError},
     timing::Ttl,
 };
-use tenure_testkit::{PATIENCE, proxy::Proxy, servers::Redis};
+use tenure_testkit::{PATIENCE, assert_safe, proxy::Proxy, servers::Redis};
 
 use crate::FLEETING;
 
@@ -156,7 +156,7 @@ async fn asked_again_the_same_token_is_given() {
     // A later session of the same process says that nothing runs under the former.
     let later = one.later();
     let next = later.elected("e").await;
-    assert!(next > token);
+    assert_safe!(next > token);
     let gone = one.backend.renew(one.session, vec![one.hold("e", token)]).await.expect("an answer");
     assert_eq!(gone, [name("e")]);
     // And an older one that comes late takes nothing back.
@@ -223,7 +223,7 @@ async fn a_released_election_is_kept_for_whom_it_was_given_to() {
     assert!(other.again.expect("when to ask again") <= TTL / 4 + Duration::from_millis(1));
     let holding = two.bid("e", "heir").await.expect("an answer");
     let next = holding.token_of(two.session).expect("the election that was kept for it");
-    assert!(next > token);
+    assert_safe!(next > token);
     // Kept for somebody who never comes, it is free soon.
     let nobody = CandidateId::new("nobody").expect("an id");
     assert_eq!(two.backend.release(two.hold("e", next), Some(nobody)).await, Ok(true));

@@ -11,7 +11,7 @@ use tenure_core::{
     backend::{Backend, Bid, Connect, ConnectError, StoreError},
     timing::Ttl,
 };
-use tenure_testkit::{PATIENCE, servers::Redis};
+use tenure_testkit::{PATIENCE, assert_safe, servers::Redis};
 
 use crate::FLEETING;
 
@@ -61,8 +61,8 @@ async fn nobody_leads_beside_a_lease_that_was_forgotten() {
     let granted = Instant::now();
     redis.ask(&["FLUSHALL"]).expect("an answer");
     let (_, next) = elected(&url, 2, SHORT).await;
-    assert!(next > token);
-    assert!(granted.elapsed() >= LONG, "two leaders: {:?} of {LONG:?}", granted.elapsed());
+    assert_safe!(next > token);
+    assert_safe!(granted.elapsed() >= LONG, "two leaders: {:?} of {LONG:?}", granted.elapsed());
 }
 
 #[tokio::test]

@@ -11,6 +11,7 @@ use std::{
 };
 
 use tenure_testkit::{
+    assert_safe,
     candidate::Candidate,
     servers::{Sentinels, ask},
 };
@@ -76,7 +77,7 @@ fn a_primary_that_only_the_holder_reaches() {
     group.wait_for_switch(old).expect("a failover");
     let other = start(&outside.url, "other");
     let elected = other.says("elected");
-    assert!(elected.token > token, "token {} after {token}", elected.token);
+    assert_safe!(elected.token > token, "token {} after {token}", elected.token);
     let lost = holder.says("lost");
     assert_eq!(lost.token, token);
     assert!(

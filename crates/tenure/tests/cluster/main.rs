@@ -74,7 +74,7 @@ async fn a_candidate_leads_and_hands_over_when_it_resigns() {
     leadership.resign();
     let mut two = second.campaign("demo", "two").start().unwrap();
     let leadership = within(two.elected()).await.unwrap();
-    assert!(leadership.token() > token);
+    assert!(leadership.token() > token, "SAFETY VIOLATION: the token did not rise");
 }
 
 /// Whoever wanted to leave waited for an answer that nobody could give.
@@ -108,7 +108,7 @@ async fn each_elector_of_a_node_contends_for_itself() {
     let leadership = within(one.elected()).await.unwrap();
     let mut other = second.campaign("other", "second").start().unwrap();
     let its = within(other.elected()).await.unwrap();
-    assert!(its.token() > leadership.token());
+    assert!(its.token() > leadership.token(), "SAFETY VIOLATION: the token did not rise");
     assert!(leadership.check().is_ok() && its.check().is_ok());
 }
 
@@ -169,7 +169,7 @@ async fn an_evicted_leader_has_no_longer_to_stop_than_the_next_one_waits() {
     within(leadership.lost()).await;
     // The evicted leader never says that its work has stopped.
     let next = within(waits.elected()).await.unwrap();
-    assert!(next.token() > leadership.token());
+    assert!(next.token() > leadership.token(), "SAFETY VIOLATION: the token did not rise");
     assert_eq!(leadership.remaining(), None);
 }
 

@@ -35,7 +35,7 @@ async fn a_service_that_is_started_again_waits_for_its_former_lease() {
     assert!(waits.is_err(), "{waits:?}");
     let token = leadership.token();
     leadership.resign();
-    assert!(within(again).await.unwrap() > token);
+    assert!(within(again).await.unwrap() > token, "SAFETY VIOLATION: the token did not rise");
 }
 
 /// Regression: `stop` was not heard while the work had time to hand over, and work that waited to

@@ -1,5 +1,7 @@
 //! Jobs at a time of day, and schedulers: two hosts do the same, and one of them works.
 
+use tenure_testkit::assert_safe;
+
 use super::{page::Recipe, stage::Stage};
 
 /// What people have in `/etc/passwd`, and what their machines do without.
@@ -25,6 +27,7 @@ fn done(stage: &Stage) -> usize {
 fn is_done_once(stage: &mut Stage, start: impl Fn(&mut Stage, &str)) {
     HOSTS.iter().for_each(|host| start(stage, host));
     stage.had_leaders("nightly", HOSTS.len());
+    assert_safe!(done(stage) <= 1, "the job ran twice");
     assert_eq!(done(stage), 1);
     HOSTS.iter().for_each(|host| stage.signal(host, "KILL"));
     stage.without_tenure();

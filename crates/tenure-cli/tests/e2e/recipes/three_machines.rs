@@ -4,6 +4,7 @@
 use std::{collections::BTreeSet, path::Path, process::Command};
 
 use serde_json::Value;
+use tenure_testkit::assert_safe;
 
 use super::{
     machines::Machines,
@@ -133,6 +134,7 @@ fn one_host_does_the_nightly_job_and_none_sends_mail(machines: &Machines) {
     }
     let log = machines.log();
     let night = |line: &&str| line.starts_with("nightly ") || line.starts_with("mail: ");
+    assert_safe!(log.matches("nightly ran").count() <= 1, "the job ran twice: {log}");
     assert_eq!(log.lines().filter(night).collect::<Vec<_>>(), ["nightly ran"]);
 }
 
@@ -253,5 +255,5 @@ fn three_machines_work_as_the_page_says() {
     an_upgrade_restarts_every_process(&machines);
     the_units_bear_a_new_name_a_broken_program_and_a_removal(&machines);
 
-    assert!(served(&machines).is_sorted_by_key(|line| line.0), "two served at once");
+    assert_safe!(served(&machines).is_sorted_by_key(|line| line.0), "two served at once");
 }

@@ -562,6 +562,7 @@ impl Drop for Cluster {
         let failed = std::thread::panicking();
         if failed {
             println!("{}", self.journal.tail(120));
+            exclusivity::report(&self.journal);
         } else {
             exclusivity::check(&self.journal);
         }

@@ -122,6 +122,7 @@ impl Drop for Dev {
     fn drop(&mut self) {
         if std::thread::panicking() {
             println!("{}", self.journal.tail(120));
+            exclusivity::report(&self.journal);
             println!("--- tenure dev: {}", self.process.stderr());
         } else {
             exclusivity::check(&self.journal);

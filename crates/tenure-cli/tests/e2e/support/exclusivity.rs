@@ -12,6 +12,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tenure_testkit::safety::VIOLATION;
+
 use super::journal::{Journal, Line};
 
 #[derive(Debug, Clone)]
@@ -26,23 +28,48 @@ struct Tenure {
 #[track_caller]
 pub(crate) fn check(journal: &Journal) -> usize {
     let lines = journal.lines();
-    let elections: BTreeSet<_> = lines
-        .iter()
-        .filter(|line| line.event == "elected")
-        .map(|line| line.text("election").to_owned())
-        .collect();
     let mut looked_at = 0;
-    for election in elections {
-        let tenures = tenures(&lines, &election);
+    for election in elections(&lines) {
+        let tenures = tenures(&lines, election);
         looked_at += tenures.len();
         if let Some(broken) = overlap(&tenures) {
-            panic!("{election}: {broken}\n{tenures:#?}\n{}", journal.tail(200));
+            panic!("{VIOLATION}: {election}: {broken}\n{tenures:#?}\n{}", journal.tail(200));
         }
     }
     if let Some(broken) = views_go_back(&lines) {
-        panic!("{broken}\n{}", journal.tail(200));
+        panic!("{VIOLATION}: {broken}\n{}", journal.tail(200));
     }
     looked_at
+}
+
+/// For a test that is already failing: prints a violation, so that a retry does not hide it.
+pub(crate) fn report(journal: &Journal) {
+    if let Some(broken) = proven_violation(&journal.lines()) {
+        println!("{VIOLATION}: {broken}");
+    }
+}
+
+/// The journal of an aborted test is incomplete, so a tenure without an end counts only until
+/// its holder last reported a valid lease.
+fn proven_violation(lines: &[Line]) -> Option<String> {
+    let broken = elections(lines).into_iter().find_map(|election| {
+        let mut tenures = tenures(lines, election);
+        for tenure in tenures.iter_mut().filter(|tenure| tenure.ended == u64::MAX) {
+            let valid = lines.iter().filter(|line| {
+                line.is("lease", election)
+                    && line.number("token") == tenure.token
+                    && line.number("remaining_ms") > 0
+            });
+            tenure.ended = valid.map(|line| line.mono_ns).max().unwrap_or(tenure.began);
+        }
+        overlap(&tenures).map(|broken| format!("{election}: {broken}"))
+    });
+    broken.or_else(|| views_go_back(lines))
+}
+
+fn elections(lines: &[Line]) -> BTreeSet<&str> {
+    let elected = lines.iter().filter(|line| line.event == "elected");
+    elected.map(|line| line.text("election")).collect()
 }
 
 fn tenures(lines: &[Line], election: &str) -> Vec<Tenure> {
@@ -164,6 +191,16 @@ mod tests {
         assert!(verdict(&journal).unwrap().contains("both led"), "never lost");
         lost(&journal, 1, 21, 5);
         assert!(verdict(&journal).unwrap().contains("both led"), "lost too late");
+    }
+
+    #[test]
+    fn an_aborted_test_reports_only_a_proven_overlap() {
+        let journal = Journal::default();
+        elected(&journal, 1, 10, 5);
+        elected(&journal, 2, 20, 6);
+        assert_eq!(super::proven_violation(&journal.lines()), None, "the first may be paused");
+        say(&journal, 1, 30, r#""event":"lease","token":5,"remaining_ms":1"#);
+        assert!(super::proven_violation(&journal.lines()).unwrap().contains("both led"));
     }
 
     #[test]

@@ -15,6 +15,7 @@ use std::{
 };
 
 use tempfile::TempDir;
+use tenure_testkit::{assert_safe, safety::VIOLATION};
 
 use super::{
     PATIENCE,
@@ -516,9 +517,11 @@ impl Drop for Hosts {
         }
         let both = acts.windows(2).find(|pair| pair[0].token > pair[1].token);
         if std::thread::panicking() {
-            println!("two led at once, or a token fell: {both:?}");
+            if let Some(both) = both {
+                println!("{VIOLATION}: two led at once, or a token fell: {both:?}");
+            }
         } else {
-            assert_eq!(both, None, "two led at once, or a token fell");
+            assert_safe!(both.is_none(), "two led at once, or a token fell: {both:?}");
             assert!(!acts.is_empty(), "nobody ever led");
         }
     }

@@ -10,6 +10,7 @@ use std::{
 };
 
 use rustix::fs::{FlockOperation, flock};
+use tenure_testkit::assert_safe;
 
 use super::{
     DEMO, PATIENCE,
@@ -129,10 +130,11 @@ impl Witness {
     #[track_caller]
     pub(crate) fn saw_one_at_a_time(&self, starts: usize) {
         let read = |name: &str| std::fs::read_to_string(self.0.join(name)).unwrap_or_default();
-        assert_eq!(read("overlaps"), "", "these started while another one was alive");
+        let overlaps = read("overlaps");
+        assert_safe!(overlaps.is_empty(), "these started while another one was alive: {overlaps}");
         let tokens: Vec<u64> = read("tokens").lines().map(|line| line.parse().unwrap()).collect();
+        assert_safe!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
         assert_eq!(tokens.len(), starts, "{tokens:?}");
-        assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
     }
 
     fn is_free(&self) -> bool {

@@ -8,6 +8,7 @@ use tenure_core::{
     timing::Ttl,
 };
 use tenure_quorum::storage::Backup;
+use tenure_testkit::assert_safe;
 
 use super::fleet::Fleet;
 use crate::support::{
@@ -53,6 +54,7 @@ fn a_nightly_job_on_five_hosts_sends_no_mail_and_another_team_hears_who_has_its_
         assert_eq!((job.process.exit_code(), job.process.stderr().as_str()), (0, ""));
     }
     let host = fs::read_to_string(done).unwrap();
+    assert_safe!(host.lines().count() <= 1, "the job ran twice: {host}");
     assert_eq!(host.lines().count(), 1, "{host}");
 
     let other = fleet.tenure("run cleanup --once-per 2026-12-17 -- echo runs").ok();
@@ -169,5 +171,5 @@ fn elections_in_files_outlive_the_daily_cleaning() {
     next.says("standby");
     assert!(service.events().iter().all(|line| line.event != "demoting"));
     service.process.kill();
-    assert!(next.says("elected").number("token") > token);
+    assert_safe!(next.says("elected").number("token") > token);
 }
