@@ -5,6 +5,7 @@
 //! - [`backend`]: the port through which elections are held on stores that know only leases.
 //! - [`partitions`]: which member of a family of elections contends for which of them.
 //! - [`timing`]: the arithmetic of leases: from when each side counts, and with which margin.
+//! - [`work`]: the runs of jobs and the state of services, as their leaders report them.
 //! - the vocabulary both share: names, identities, tokens, moments and views.
 //!
 //! **Invariant:** nothing in this crate asks for the time, draws a random number, reads a
@@ -28,6 +29,7 @@ mod system_time;
 mod time;
 pub mod timing;
 mod view;
+pub mod work;
 
 pub use by_name::ByName;
 pub use identity::{ClusterId, Incarnation, NodeId, RequestId, SessionId};

@@ -64,6 +64,11 @@ impl Keys {
         format!("{}{election}!slot", self.0).into_bytes()
     }
 
+    /// The run record of a job.
+    pub(crate) fn runs(&self, election: &ElectionName) -> Vec<u8> {
+        format!("{}{election}!runs", self.0).into_bytes()
+    }
+
     /// None for a key that no candidate wrote.
     pub(crate) fn parts(&self, key: &[u8]) -> Option<Parts> {
         let key = core::str::from_utf8(key).ok()?.strip_prefix(&self.0)?;

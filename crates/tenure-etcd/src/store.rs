@@ -1,5 +1,7 @@
 //! The port, on etcd.
 
+mod runs;
+
 use core::{
     future::{Future, poll_fn},
     pin::Pin,
@@ -353,32 +355,41 @@ impl StoreState {
         Ok(lapsed)
     }
 
-    /// A key that was changed since it was read is not overwritten, but read again.
+    async fn get(&self, key: &[u8]) -> Result<Option<KeyValue>, StoreError> {
+        let request = RangeRequest { key: key.to_vec(), ..RangeRequest::default() };
+        let response = self.txn(vec![Operation::Range(request)]).await;
+        let response = response.map_err(|failure| failure.told())?.responses.pop();
+        Ok(response.and_then(|response| response.range).ok_or_else(strange)?.kvs.pop())
+    }
+
+    /// Writes a key unless it has changed since `read` was returned by [`Self::get`].
+    async fn put_if_unchanged(
+        &self,
+        key: Vec<u8>,
+        read: Option<&KeyValue>,
+        value: String,
+    ) -> Result<bool, StoreError> {
+        let mod_revision = read.map_or(0, |read| read.mod_revision);
+        let compare = vec![Compare { target: MODIFIED, key: key.clone(), mod_revision }];
+        let put = PutRequest { key, value: value.into_bytes(), lease: 0 };
+        let request = TxnRequest { compare, success: vec![RequestOp::from(Operation::Put(put))] };
+        let response: Result<TxnResponse, _> = self.client.call(path::TXN, request).await;
+        Ok(response.map_err(|failure| failure.told())?.succeeded)
+    }
+
     async fn take(&self, slot: &Slot) -> Result<Slot, StoreError> {
         let key = self.keys.slot(&slot.election);
         for _ in 0..ATTEMPTS {
-            let ask = RangeRequest { key: key.clone(), ..RangeRequest::default() };
-            let answer =
-                self.txn(vec![Operation::Range(ask)]).await.map_err(|failure| failure.told())?;
-            let range = answer.responses.first().and_then(|answer| answer.range.as_ref());
-            let there = range.ok_or_else(strange)?.kvs.first();
-            let before = there.map(|kv| {
-                let text = core::str::from_utf8(&kv.value).ok();
+            let stored = self.get(&key).await?;
+            let before = stored.as_ref().map(|stored| {
+                let text = core::str::from_utf8(&stored.value).ok();
                 text.and_then(|text| Slot::from_text(&slot.election, text)).ok_or_else(strange)
             });
             let before = before.transpose()?;
             let taken = slot.clone().after(before.clone());
-            if before.as_ref() == Some(&taken) {
-                return Ok(taken);
-            }
-            let mod_revision = there.map_or(0, |kv| kv.mod_revision);
-            let compare = vec![Compare { target: MODIFIED, key: key.clone(), mod_revision }];
-            let put =
-                PutRequest { key: key.clone(), value: taken.to_text().into_bytes(), lease: 0 };
-            let success = vec![RequestOp::from(Operation::Put(put))];
-            let ask = TxnRequest { compare, success };
-            let done: Result<TxnResponse, _> = self.client.call(path::TXN, ask).await;
-            if done.map_err(|failure| failure.told())?.succeeded {
+            if before.as_ref() == Some(&taken)
+                || self.put_if_unchanged(key.clone(), stored.as_ref(), taken.to_text()).await?
+            {
                 return Ok(taken);
             }
         }
@@ -518,6 +529,19 @@ impl Backend for Etcd {
 
     fn list(&self, prefix: String) -> Answer<'_, Vec<ElectionName>> {
         Box::pin(async move { self.shared.list(&prefix).await })
+    }
+
+    fn run_record(&self, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
+        Box::pin(async move { self.shared.run_record(&election).await })
+    }
+
+    fn replace_run_record(
+        &self,
+        election: ElectionName,
+        expected: Option<Vec<u8>>,
+        record: String,
+    ) -> Answer<'_, bool> {
+        Box::pin(async move { self.shared.replace_run_record(&election, expected, record).await })
     }
 
     fn take(&self, slot: Slot) -> Answer<'_, Slot> {

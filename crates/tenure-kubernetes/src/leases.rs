@@ -1,5 +1,7 @@
 //! The Leases of one namespace: carries out what their judges decide.
 
+mod runs;
+
 use core::time::Duration;
 use std::{
     collections::BTreeMap,

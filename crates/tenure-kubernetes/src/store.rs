@@ -239,6 +239,19 @@ impl Backend for Kubernetes {
         })
     }
 
+    fn run_record(&self, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
+        Box::pin(self.leases.run_record(election))
+    }
+
+    fn replace_run_record(
+        &self,
+        election: ElectionName,
+        expected: Option<Vec<u8>>,
+        record: String,
+    ) -> Answer<'_, bool> {
+        Box::pin(self.leases.replace_run_record(election, expected, record))
+    }
+
     fn take(&self, slot: Slot) -> Answer<'_, Slot> {
         Box::pin(async move {
             let recorded = self.run(&slot.election, Wish::Take(slot.clone())).await?.slot;

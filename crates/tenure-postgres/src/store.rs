@@ -1,5 +1,7 @@
 //! The port, statement by statement.
 
+mod runs;
+
 use std::{
     collections::BTreeSet,
     sync::{
@@ -278,12 +280,17 @@ impl StoreState {
         self.release(Hold { session, election, token, ttl }, None).await.map(drop)
     }
 
-    async fn take(&self, slot: Slot) -> Result<Slot, StoreError> {
-        // Older tables have none beside them. Only a leader asks, so nobody makes it meanwhile.
+    /// Tables of 0.1.0 have no table of slots beside them. Only a leader creates it.
+    async fn ensure_slots_table(&self) -> Result<(), StoreError> {
         if !self.is_there(&self.sql.slots).await? {
             let made = self.work.ask(&self.sql.make_slots, &[]).await;
             made.map_err(|error| self.about_slots(error))?;
         }
+        Ok(())
+    }
+
+    async fn take(&self, slot: Slot) -> Result<Slot, StoreError> {
+        self.ensure_slots_table().await?;
         let rows = self
             .work
             .ask(
@@ -400,6 +407,19 @@ impl Backend for Postgres {
 
     fn list(&self, prefix: String) -> Answer<'_, Vec<ElectionName>> {
         Box::pin(self.0.list(prefix))
+    }
+
+    fn run_record(&self, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
+        Box::pin(self.0.run_record(election))
+    }
+
+    fn replace_run_record(
+        &self,
+        election: ElectionName,
+        expected: Option<Vec<u8>>,
+        record: String,
+    ) -> Answer<'_, bool> {
+        Box::pin(self.0.replace_run_record(election, expected, record))
     }
 
     fn take(&self, slot: Slot) -> Answer<'_, Slot> {

@@ -1,5 +1,6 @@
 //! The messages between a client and its node: [`ClientFrame`]s one way, [`NodeFrame`]s the other.
 
+mod jobs;
 mod records;
 mod times;
 mod trace;
@@ -13,6 +14,7 @@ use tenure_core::{
 };
 use tenure_replica::Wish;
 
+pub use jobs::JobQuery;
 pub use records::{AboutRecords, MAX_ANSWER, RecordsAnswer, RecordsReply};
 pub use times::Times;
 pub use trace::{Timing, Trace};
@@ -133,6 +135,9 @@ pub enum Question {
     },
     /// Something about records. Answered with [`Reply::Records`].
     Records(AboutRecords),
+    /// Jobs with their run records. Answered with [`Reply::List`]. Only for a cluster of version
+    /// [`Versions::WORK_REPORTS`] or later.
+    Jobs(JobQuery),
 }
 
 /// To a client.

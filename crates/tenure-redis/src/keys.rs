@@ -61,6 +61,11 @@ impl Keys {
         format!("{}slot:{election}", self.tag)
     }
 
+    /// The run record of a job: never expires.
+    pub(crate) fn runs(&self, election: &ElectionName) -> String {
+        format!("{}runs:{election}", self.tag)
+    }
+
     /// The candidate that it is kept for.
     pub(crate) fn next(&self, election: &ElectionName) -> String {
         format!("{}next:{election}", self.tag)

@@ -23,6 +23,7 @@ pub(crate) struct Scripts {
     pub(crate) leave: Script,
     pub(crate) look: Script,
     pub(crate) take: Script,
+    pub(crate) runs: Script,
 }
 
 impl Scripts {
@@ -35,6 +36,7 @@ impl Scripts {
             leave: Script::new(include_str!("../scripts/leave.lua")),
             look: Script::new(include_str!("../scripts/look.lua")),
             take: Script::new(include_str!("../scripts/take.lua")),
+            runs: Script::new(include_str!("../scripts/runs.lua")),
         }
     }
 }

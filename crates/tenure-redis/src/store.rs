@@ -227,6 +227,21 @@ impl Store {
         })
     }
 
+    /// Calls `runs.lua`, which reads or replaces the run record.
+    async fn runs<T: redis::FromRedisValue>(
+        &self,
+        election: ElectionName,
+        arguments: Vec<Vec<u8>>,
+    ) -> Result<T, StoreError> {
+        let live = self.link.live().await?;
+        let mut script = self.scripts.runs.prepare_invoke();
+        script.key(self.keys.runs(&election)).arg(arguments);
+        let reply = self.link.call(&live, &script).await?;
+        redis::from_redis_value(reply).map_err(|error| StoreError::Refused {
+            why: format!("unexpected reply from Lua script: {error}"),
+        })
+    }
+
     /// Ends whatever a session that is over may hold of these.
     async fn leave(
         &self,
@@ -351,6 +366,20 @@ impl Backend for Store {
 
     fn list(&self, prefix: String) -> Answer<'_, Vec<ElectionName>> {
         Box::pin(self.list(prefix))
+    }
+
+    fn run_record(&self, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
+        Box::pin(self.runs(election, Vec::new()))
+    }
+
+    fn replace_run_record(
+        &self,
+        election: ElectionName,
+        expected: Option<Vec<u8>>,
+        record: String,
+    ) -> Answer<'_, bool> {
+        let arguments = [record.into_bytes()].into_iter().chain(expected).collect();
+        Box::pin(self.runs(election, arguments))
     }
 
     fn take(&self, slot: Slot) -> Answer<'_, Slot> {

@@ -6,6 +6,7 @@ mod ensemble;
 mod handshake;
 mod nodes;
 mod queue;
+mod runs;
 mod slots;
 mod store;
 mod url;

@@ -32,6 +32,14 @@ impl Paths {
         self.election(election).replacen(&self.elections(), &self.slots(), 1)
     }
 
+    pub(crate) fn runs(&self) -> String {
+        format!("{}/runs", self.0)
+    }
+
+    pub(crate) fn run_record(&self, election: &ElectionName) -> String {
+        self.election(election).replacen(&self.elections(), &self.runs(), 1)
+    }
+
     pub(crate) fn sessions(&self) -> String {
         format!("{}/sessions", self.0)
     }

@@ -85,7 +85,7 @@ impl ZooKeeper {
     async fn list(&self, prefix: &str) -> Result<Vec<ElectionName>, StoreError> {
         let client = self.ensemble.reader().await?;
         let mut elections = BTreeSet::new();
-        for parent in [self.paths.elections(), self.paths.slots()] {
+        for parent in [self.paths.elections(), self.paths.slots(), self.paths.runs()] {
             let nodes = persist!(self.ensemble, None, async {
                 client.sync(&parent).await?;
                 match client.list_children(&parent).await {
@@ -308,6 +308,19 @@ impl Backend for ZooKeeper {
 
     fn list(&self, prefix: String) -> Answer<'_, Vec<ElectionName>> {
         Box::pin(async move { self.list(&prefix).await })
+    }
+
+    fn run_record(&self, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
+        Box::pin(self.read_runs(election))
+    }
+
+    fn replace_run_record(
+        &self,
+        election: ElectionName,
+        expected: Option<Vec<u8>>,
+        record: String,
+    ) -> Answer<'_, bool> {
+        Box::pin(self.replace_runs(election, expected, record))
     }
 
     fn take(&self, slot: Slot) -> Answer<'_, Slot> {

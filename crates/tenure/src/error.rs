@@ -90,6 +90,9 @@ pub enum Error {
     /// deadline.
     #[error("the setting is not published: {0}")]
     Published(StoreError),
+    /// A run record or work report could not be read or written. Leases are not affected.
+    #[error(transparent)]
+    Work(StoreError),
     /// A setting was asked for at a store that keeps none. Nothing was sent.
     #[error("{store} keeps no settings: a quorum of Tenure nodes does (tenure://...)")]
     NoSettings {
@@ -157,11 +160,13 @@ impl Error {
             | Self::Refused(_)
             | Self::OtherCluster { .. }
             | Self::NoSettings { .. } => ErrorKind::Refused,
-            Self::Slot(error) | Self::List(error) | Self::Published(error) => match error {
-                StoreError::Unavailable { .. } => ErrorKind::Unavailable,
-                StoreError::Refused { .. } => ErrorKind::Refused,
-                StoreError::NoSession { .. } => ErrorKind::Lost,
-            },
+            Self::Slot(error) | Self::List(error) | Self::Published(error) | Self::Work(error) => {
+                match error {
+                    StoreError::Unavailable { .. } => ErrorKind::Unavailable,
+                    StoreError::Refused { .. } => ErrorKind::Refused,
+                    StoreError::NoSession { .. } => ErrorKind::Lost,
+                }
+            }
             #[cfg(has = "client")]
             Self::Client(error) => match error {
                 ClientError::Url { .. }
@@ -187,7 +192,7 @@ impl Error {
             Self::Client(
                 ClientError::Url { .. } | ClientError::NoEndpoint | ClientError::Certificates(_),
             ) => false,
-            Self::Slot(error) | Self::List(error) | Self::Published(error) => {
+            Self::Slot(error) | Self::List(error) | Self::Published(error) | Self::Work(error) => {
                 matches!(error, StoreError::Unavailable { .. })
             }
             Self::Store(error) => matches!(error, ConnectError::Unavailable { .. }),

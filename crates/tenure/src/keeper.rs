@@ -223,6 +223,10 @@ impl Keeper {
             Order::SetTtl(ttl) => self.contender.set_ttl(ttl),
             Order::Take { slot, reply } => self.line.take(slot, reply),
             Order::Publish { setting, reply } => self.line.publish(setting, reply),
+            Order::Report { election, token, report, reply } => {
+                let sent = crate::work::send(self.reached.clone(), election, token, report);
+                tokio::spawn(async move { reply.send(sent.await) });
+            }
             Order::Settle(reply) => self.settling.push(reply),
             Order::LoseLease => self.lose_lease(now),
             Order::Close => {

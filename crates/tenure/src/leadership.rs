@@ -281,7 +281,7 @@ impl Lead {
     }
 
     /// Gives an order in the name of this tenure.
-    fn order(&self, order: Order) -> Result<(), Error> {
+    pub(crate) fn order(&self, order: Order) -> Result<(), Error> {
         if self.tenure.state().is_given_up {
             return Err(self.lost_by(Loss::Resigned).into());
         }

@@ -78,6 +78,7 @@
 //! | spread partitions over the instances | [`Elector::partitions`] | |
 //! | follow who leads, without contending | [`Elector::leader`], [`Observer`] | `observer`, `service` |
 //! | make a database refuse a former leader | [`fence`] | `fenced_write` |
+//! | record the runs of a job, for `tenure jobs` and alerts | [`work`] | |
 //! | publish a setting as the leader | [`Lead::publish`], [`Elector::observe_setting`] | |
 //! | do without `async` | [`blocking`] | `blocking` |
 //! | test your own code, with losses and paused time | [`testing`] | |
@@ -140,6 +141,7 @@ mod stores;
 mod system;
 mod tenure;
 pub mod testing;
+pub mod work;
 
 pub use campaign::{Campaign, Runner};
 pub use election::{Candidate, Election};

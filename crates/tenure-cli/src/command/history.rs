@@ -150,7 +150,14 @@ mod tests {
             Sighting { view, revision: Revision::new(7), age: Duration::ZERO, reason: None };
         let election = ElectionName::new("billing").unwrap();
         let detail = ElectionDetail {
-            line: ElectionLine { election, sighting, candidates: 0, paused: false, left: None },
+            line: ElectionLine {
+                election,
+                sighting,
+                candidates: 0,
+                paused: false,
+                left: None,
+                work: None,
+            },
             handover: None,
             revoked: false,
             waiting: Vec::new(),

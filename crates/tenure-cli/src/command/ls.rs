@@ -192,6 +192,7 @@ mod tests {
             candidates,
             paused: false,
             left: None,
+            work: None,
         }
     }
 

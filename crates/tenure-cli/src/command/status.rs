@@ -169,7 +169,14 @@ mod tests {
         };
         let election = ElectionName::new("billing").unwrap();
         ElectionDetail {
-            line: ElectionLine { election, sighting, candidates: 2, paused: false, left: None },
+            line: ElectionLine {
+                election,
+                sighting,
+                candidates: 2,
+                paused: false,
+                left: None,
+                work: None,
+            },
             handover: None,
             revoked: false,
             waiting: vec![WaitingCandidate {

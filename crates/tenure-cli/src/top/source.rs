@@ -220,7 +220,7 @@ impl Source {
 
 impl From<ElectionLine> for Row {
     fn from(line: ElectionLine) -> Self {
-        let ElectionLine { election, sighting, candidates, paused, left } = line;
+        let ElectionLine { election, sighting, candidates, paused, left, .. } = line;
         Self { election, sighting, candidates: Some(candidates), paused, left, steered: true }
     }
 }

@@ -51,6 +51,12 @@ pub trait Backend: fmt::Debug + Send + Sync {
     /// What this store, as configured, can promise.
     fn capabilities(&self) -> &Capabilities;
 
+    /// The timeout for operations that write, if it should differ from [`Connect::timeout`]: for a
+    /// store whose writes can be slow while it is healthy. No operation gets longer than the ttl.
+    fn write_timeout(&self) -> Option<Duration> {
+        None
+    }
+
     /// Opens a session: from its receipt the store keeps it for at least `ttl`.
     fn open(&self, session: SessionId, ttl: Ttl) -> Answer<'_, ()>;
 
@@ -107,6 +113,23 @@ pub trait Backend: fmt::Debug + Send + Sync {
             let recorded = self.take(asked.clone()).await?;
             Ok(Some(recorded).filter(|recorded| recorded.name != asked.name))
         })
+    }
+
+    /// The run record of a job, if one is stored. Its content is opaque to the store.
+    fn run_record(&self, _election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
+        Box::pin(core::future::ready(Ok(None)))
+    }
+
+    /// Compare-and-swap: stores `record` durably if the run record is still `expected`, and returns
+    /// whether it did. The record outlives the tenure and does not expire.
+    fn replace_run_record(
+        &self,
+        _election: ElectionName,
+        _expected: Option<Vec<u8>>,
+        _record: String,
+    ) -> Answer<'_, bool> {
+        let why = alloc::format!("{} keeps no run records", self.capabilities().store);
+        Box::pin(core::future::ready(Err(StoreError::Refused { why })))
     }
 
     /// From now on, [`Backend::changed`] tells about this election too.

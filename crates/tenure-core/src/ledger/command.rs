@@ -7,7 +7,9 @@ use super::{
     MemberChange,
     records::{Limits, Transaction},
 };
-use crate::{CandidateId, ElectionName, SessionId, Token, Value, WallTime, timing::Ttl};
+use crate::{
+    CandidateId, ElectionName, SessionId, Token, Value, WallTime, timing::Ttl, work::WorkReport,
+};
 
 /// How a candidate stands in the order of succession: eligible first, then priority, then
 /// rank, then arrival.
@@ -228,6 +230,15 @@ pub enum Command {
     Transact(Transaction),
     /// Gives records more room, or less. What is there stays.
     LimitRecords(Limits),
+    /// Records the run of a job or the state of a service.
+    Report {
+        /// The election.
+        election: ElectionName,
+        /// The tenure that reports: the current one, or a recent one.
+        token: Token,
+        /// The report.
+        report: WorkReport,
+    },
 }
 
 impl Command {
@@ -255,6 +266,7 @@ impl Command {
             | Self::Resume { .. }
             | Self::Forget { .. }
             | Self::Take { .. }
+            | Self::Report { .. }
             | Self::Member(_)
             | Self::Transact(_)
             | Self::LimitRecords(_) => None,

@@ -5,7 +5,9 @@ use core::{cmp::Reverse, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use super::{PastTenure, Standing, history::History, shared::CopyOnWrite};
-use crate::{CandidateId, Leader, Revision, SessionId, Token, Value, WallTime, timing::Ttl};
+use crate::{
+    CandidateId, Leader, Revision, SessionId, Token, Value, WallTime, timing::Ttl, work::Work,
+};
 
 /// One contender, waiting or leading.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,6 +96,8 @@ pub struct Election {
     /// only: a node that has its state from an older one does not know.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub(super) was_lease: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) work: Option<CopyOnWrite<Work>>,
 }
 
 impl Election {
@@ -132,9 +136,15 @@ impl Election {
         self.slot.as_ref().map(|(slot, token)| (slot, *token))
     }
 
+    /// What its leaders have reported about their work.
+    #[must_use]
+    pub fn work(&self) -> Option<&Work> {
+        self.work.as_deref()
+    }
+
     /// How much it matters that somebody leads: as much as can be while somebody contends, or an operator has
     /// it paused. Afterwards as much as the last leader led for long: it may be missed. None when nobody is
-    /// expected back: its work was taken as a slot, or it was held by a client of etcd, whose locks are free
+    /// expected back: it is a job or a lock, or it was held by a client of etcd, whose locks are free
     /// most of the time.
     #[must_use]
     pub fn matters(&self) -> Option<Duration> {
@@ -142,7 +152,8 @@ impl Election {
             return Some(Duration::MAX);
         }
         let last = self.history().next_back()?;
-        let is_done = self.slot.is_some() || self.was_lease;
+        let is_done =
+            self.slot.is_some() || self.was_lease || self.work().is_some_and(Work::is_intermittent);
         (!is_done).then(|| last.ended.since(last.started))
     }
 
@@ -227,7 +238,11 @@ impl Election {
         self.candidates.iter().any(|candidate| candidate.key.is_some())
     }
 
+    /// Adds a tenure that has ended to the history. Its run is lost unless it has a result.
     pub(super) fn remember(&mut self, past: PastTenure) {
+        if let Some(job) = self.work.as_mut().and_then(|work| work.job.as_mut()) {
+            job.end_tenure(past.token, Some(past.ended));
+        }
         self.history.push(past);
     }
 

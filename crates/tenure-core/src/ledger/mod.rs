@@ -26,6 +26,7 @@ mod member;
 mod outcome;
 pub mod records;
 mod recovery;
+mod run_index;
 mod session;
 mod shared;
 mod version;
@@ -45,6 +46,7 @@ pub use version::Versions;
 use crate::{ByName, ElectionName, Incarnation, RequestId, Revision, SessionId, View, WallTime};
 use answered::RecentAnswers;
 use records::Records;
+use run_index::RunIndex;
 use session::ClosedSessions;
 use shared::CopyOnWrite;
 
@@ -57,6 +59,8 @@ pub const MAX_CANDIDATES: usize = 10_000;
 pub const MAX_ELECTIONS: usize = 200_000;
 /// Past tenures that each election remembers.
 pub const HISTORY_LENGTH: usize = 32;
+/// Maximum number of run records of all jobs together. Beyond it, the oldest are dropped.
+pub const MAX_RUNS: usize = 500_000;
 
 /// What a command did.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -91,6 +95,8 @@ pub struct Ledger {
     /// Not in a snapshot before there was one: older nodes know nothing of them.
     #[serde(default, skip_serializing_if = "Records::is_unused")]
     records: Records,
+    #[serde(default, skip_serializing_if = "RunIndex::is_empty")]
+    runs: RunIndex,
 }
 
 impl Ledger {
@@ -109,6 +115,8 @@ impl Ledger {
         self.now = self.now.max(at);
         let session = command.session();
         let writes_records = matches!(command, Command::Transact(_));
+        // Reports are idempotent. Remembering their outcomes would only displace those of others.
+        let request = request.filter(|_| !matches!(command, Command::Report { .. }));
         let answered = request.and_then(|id| match writes_records {
             true => self.records.answer(id),
             false => self.answer_to(session, id),

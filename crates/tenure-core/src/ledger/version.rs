@@ -22,7 +22,9 @@ impl Versions {
     /// What a program speaks if it does not say so, and what every new cluster begins with.
     pub const FIRST: Self = Self { least: 1, most: 1 };
     /// What this build speaks.
-    pub const HERE: Self = Self { least: 1, most: 3 };
+    pub const HERE: Self = Self { least: 1, most: 4 };
+    /// From this version on, the ledger keeps the runs of jobs and the state of services.
+    pub const WORK_REPORTS: u16 = 4;
     /// From this version on, a client of etcd contends also by a key that names its lease with a sign.
     pub(super) const SIGNED: u16 = 3;
     /// From this version on, elections whose work is remembered are the last to be forgotten.
@@ -49,6 +51,7 @@ impl Command {
         match self {
             Self::Member(MemberChange::Raise { version, .. }) => *version,
             Self::Transact(_) | Self::LimitRecords(_) => 2,
+            Self::Report { .. } => Versions::WORK_REPORTS,
             // A lease's leadership is a record, and its number may be taken again: an older program
             // knows neither.
             Self::OpenSession { session, .. } if session.is_lease() => 2,

@@ -188,6 +188,7 @@ impl<O: Outlet> Voter<O> {
             Question::View { election } => Reply::View(reads.sighting(&election)),
             Question::List { prefix, most: Some(most), .. } => reads.watched(&prefix, most),
             Question::List { prefix, after, most: None } => reads.list(&prefix, after.as_ref()),
+            Question::Jobs(query) => reads.jobs(&query),
             Question::Detail { election, after } => {
                 let traces = if after == 0 { self.traces.of(&election) } else { Vec::new() };
                 let detail = reads.detail(&election, after);

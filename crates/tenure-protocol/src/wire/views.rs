@@ -7,6 +7,7 @@ use tenure_core::{
     CandidateId, ClusterId, ElectionName, NodeId, NodeName, Revision, Sighting, Token, Value,
     WallTime, Zone,
     ledger::{Ban, Member, Members, PastTenure, Role},
+    work::Work,
 };
 use tenure_replica::{RaftRole, Status};
 
@@ -27,6 +28,10 @@ pub struct ElectionLine {
     /// leader knows, and an older node does not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub left: Option<Duration>,
+    /// What its leaders have reported about their work: all of it in an [`ElectionDetail`], and
+    /// [`Work::summary`] in a list.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub work: Option<Box<Work>>,
 }
 
 /// One waiting candidate.

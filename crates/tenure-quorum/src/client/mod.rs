@@ -32,12 +32,13 @@ mod silence;
 mod tests;
 mod watch;
 mod watches;
+mod work;
 
 use std::{
     path::PathBuf,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -165,6 +166,8 @@ struct ClientState {
     process: Incarnation,
     /// The way to the present node.
     present: Mutex<Present>,
+    /// The cluster is known to have the version for work reports.
+    keeps_work: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -348,7 +351,11 @@ impl Client {
     }
 
     fn new(process: Incarnation, timeout: Duration) -> (Self, mpsc::UnboundedReceiver<Order>) {
-        let shared = Arc::new(ClientState { process, present: Mutex::default() });
+        let shared = Arc::new(ClientState {
+            process,
+            present: Mutex::default(),
+            keeps_work: AtomicBool::new(false),
+        });
         let (orders, ordered) = mpsc::unbounded_channel();
         (Self { shared, orders, timeout }, ordered)
     }

@@ -105,7 +105,7 @@ impl SharedSource {
 
 /// An election at a store that does not say who waits.
 pub(super) fn line(election: ElectionName, sighting: Sighting) -> ElectionLine {
-    ElectionLine { election, sighting, candidates: NOT_TOLD, paused: false, left: None }
+    ElectionLine { election, sighting, candidates: NOT_TOLD, paused: false, left: None, work: None }
 }
 
 async fn within<T>(asked: impl Future<Output = T>) -> Result<T, Problem> {

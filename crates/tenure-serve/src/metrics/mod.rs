@@ -400,7 +400,7 @@ mod tests {
         let (view, revision) = (View::Vacant, Revision::new(1));
         let sighting = Sighting { view, revision, age: Duration::ZERO, reason: None };
         let election = ElectionName::new(name).unwrap();
-        ElectionLine { election, sighting, candidates: 0, paused: false, left: None }
+        ElectionLine { election, sighting, candidates: 0, paused: false, left: None, work: None }
     }
 
     fn ended(name: &str) -> EventKind {

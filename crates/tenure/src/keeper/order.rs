@@ -7,6 +7,7 @@ use tenure_core::{
     candidate::Notice,
     ledger::{Standing, records::Blob},
     timing::adaptive::TtlRange,
+    work::WorkReport,
 };
 use tokio::sync::{mpsc::UnboundedSender, oneshot, watch};
 
@@ -37,6 +38,13 @@ pub(crate) enum Order {
     Publish {
         setting: Publication,
         reply: oneshot::Sender<Result<Revision, StoreError>>,
+    },
+    /// A report on the work of a tenure.
+    Report {
+        election: ElectionName,
+        token: Token,
+        report: WorkReport,
+        reply: oneshot::Sender<Result<(), StoreError>>,
     },
     /// Other bounds for the lease. Only a quorum's adapts.
     #[cfg_attr(not(has = "client"), allow(dead_code))]

@@ -45,6 +45,7 @@ struct State {
     leases: BTreeMap<SessionId, (Ttl, Moment)>,
     /// Revoked tenures, and until when their holders may believe in them.
     evictions: BTreeMap<ElectionName, (Token, Moment)>,
+    run_records: BTreeMap<ElectionName, Vec<u8>>,
     keepers: Vec<WeakUnboundedSender<Order>>,
 }
 
@@ -330,6 +331,24 @@ impl Backend for Mem {
     fn list(&self, prefix: String) -> Answer<'_, Vec<ElectionName>> {
         let state = self.store.state();
         ready(Ok(state.ledger.elections(&prefix).map(|(name, _)| name.clone()).collect()))
+    }
+
+    fn run_record(&self, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
+        ready(Ok(self.store.state().run_records.get(&election).cloned()))
+    }
+
+    fn replace_run_record(
+        &self,
+        election: ElectionName,
+        expected: Option<Vec<u8>>,
+        record: String,
+    ) -> Answer<'_, bool> {
+        let mut state = self.store.state();
+        let is_unchanged = state.run_records.get(&election) == expected.as_ref();
+        if is_unchanged {
+            state.run_records.insert(election, record.into_bytes());
+        }
+        ready(Ok(is_unchanged))
     }
 
     fn take(&self, slot: Slot) -> Answer<'_, Slot> {

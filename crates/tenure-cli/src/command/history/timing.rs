@@ -199,7 +199,14 @@ mod tests {
             told: told.map(at),
         };
         let detail = ElectionDetail {
-            line: ElectionLine { election, sighting, candidates: 1, paused: false, left: None },
+            line: ElectionLine {
+                election,
+                sighting,
+                candidates: 1,
+                paused: false,
+                left: None,
+                work: None,
+            },
             handover: None,
             revoked: false,
             waiting: Vec::new(),

@@ -69,7 +69,8 @@ pub struct Registrar {
     poll: Duration,
     patience: Duration,
     retry: Duration,
-    trouble: String,
+    /// The latest error from the store, and when it was reported.
+    last_error: Option<(Moment, String)>,
     effects: VecDeque<Effect>,
 }
 
@@ -95,7 +96,7 @@ impl Registrar {
             poll: ttl / 2,
             patience: ttl,
             retry: (ttl / 8).clamp(Duration::from_millis(50), Duration::from_secs(1)),
-            trouble: String::from("the store has not answered yet"),
+            last_error: None,
             effects: VecDeque::new(),
         }
     }
@@ -159,6 +160,7 @@ impl Registrar {
             Command::Stand { .. } => self.refuse(request, unsupported("a change of standing")),
             // Taken directly, see `Backend::take`.
             Command::Take { .. } => self.refuse(request, unsupported("a slot as a command")),
+            Command::Report { .. } => self.refuse(request, unsupported("a report as a command")),
             Command::Proclaim { .. } => self.refuse(request, unsupported("a new value")),
             Command::Reserve { .. }
             | Command::Preempt { .. }
@@ -190,21 +192,30 @@ impl Registrar {
         self.run(step, PendingStep::Renew { session, holds });
     }
 
-    /// Somebody wants to know how an election stands.
+    /// Starts reporting an election, beginning with its last known state. A state that is older
+    /// than a lease is reported as unknown.
     pub fn follow(&mut self, election: &ElectionName, now: Moment) {
+        let max_age = self.patience;
+        let session = self.session.map(|(session, _)| session);
         let entry = self.entry(election);
         entry.followed = entry.followed.or(Some(now));
-        let session = self.session.map(|(session, _)| session);
-        match self.entry(election).word(election, session, now) {
-            Some(word) => self.say(News::Seen(word.into())),
+        if entry.reported_at().is_some_and(|at| at + max_age <= now) {
+            return self.report_unknown(election, now);
+        }
+        match entry.word(election, session, now) {
+            Some(word) => {
+                self.say(News::Seen(word.into()));
+                self.schedule(election, self.timers.get(election));
+            }
             None => self.look_after(election, now),
         }
     }
 
-    /// Nobody does any more.
+    /// Stops reporting an election.
     pub fn unfollow(&mut self, election: &ElectionName) {
         if let Some(entry) = self.entries.get_mut(election) {
             entry.followed = None;
+            entry.lost_sight = false;
             self.tidy(election);
         }
     }
@@ -246,7 +257,13 @@ impl Registrar {
         self.repeat_closes(now);
         let mut looks = Vec::new();
         for election in self.timers.take_due(now) {
-            self.mind_silence(&election, now);
+            let entry = self.entries.get(&election);
+            if entry.and_then(|entry| entry.silent_from(self.patience)).is_some_and(|at| at <= now)
+            {
+                self.report_unknown(&election, now);
+            }
+            // The state must also expire while a request hangs or waits for its turn.
+            self.schedule(&election, None);
             self.advance(&election, now, &mut looks);
         }
         for elections in looks.chunks(BATCH) {
@@ -260,7 +277,7 @@ impl Registrar {
         let Some(step) = self.under_way.remove(&number) else { return };
         match &result {
             Err(StoreError::NoSession { session }) => self.gone(*session, now),
-            Err(error) => self.trouble = alloc::format!("{error}"),
+            Err(error) => self.last_error = Some((now, alloc::format!("{error}"))),
             Ok(_) => {}
         }
         match step {
@@ -322,8 +339,13 @@ impl Registrar {
 
     /// Plans another attempt, because the store gave no answer about an election.
     fn ask_later(&mut self, election: &ElectionName, now: Moment) {
-        let at = now + self.retry;
-        self.timers.set(election, Some(at));
+        self.schedule(election, Some(now + self.retry));
+    }
+
+    /// Sets the election's timer to `at`, or to when its state becomes unknown if that is earlier.
+    fn schedule(&mut self, election: &ElectionName, at: Option<Moment>) {
+        let expiry = self.entries.get(election).and_then(|entry| entry.silent_from(self.patience));
+        self.timers.set(election, at.into_iter().chain(expiry).min());
     }
 
     /// Plans the next look at an election, now that it is known how it stands.
@@ -359,7 +381,8 @@ impl Registrar {
             return;
         }
         entry.busy = true;
-        entry.again = false;
+        // After a read in place of a refused acquisition, retry the acquisition at once.
+        entry.again = core::mem::take(&mut entry.needs_read);
         match task {
             Task::Look => looks.push(election.clone()),
             Task::Acquire(bid) => {
@@ -389,14 +412,17 @@ impl Registrar {
         }
     }
 
-    /// Says so when nothing was heard about an election for too long.
-    fn mind_silence(&mut self, election: &ElectionName, now: Moment) {
+    /// Tells followers that the store has not reported the election for a whole lease, and why.
+    fn report_unknown(&mut self, election: &ElectionName, now: Moment) {
         let Some(entry) = self.entries.get_mut(election) else { return };
-        if entry.silent_from(self.patience).is_some_and(|from| from <= now) {
-            entry.lost_sight = true;
-            let word = entry.unknown(election, &self.trouble, now);
-            self.say(News::Seen(word.into()));
-        }
+        let why = match (&self.last_error, entry.reported_at()) {
+            (Some((at, error)), reported) if Some(*at) >= reported => error,
+            (_, Some(_)) => "the store has not responded for a whole lease",
+            (_, None) => "the store has not answered yet",
+        };
+        entry.lost_sight = true;
+        let word = entry.unknown(election, why, now);
+        self.say(News::Seen(word.into()));
     }
 
     fn tidy(&mut self, election: &ElectionName) {

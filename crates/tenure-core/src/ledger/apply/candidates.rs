@@ -173,6 +173,7 @@ impl Step<'_> {
     fn remove(&mut self, name: &ElectionName) {
         if let Some(forgotten) = self.ledger.elections.remove(name) {
             self.ledger.forgotten = self.ledger.forgotten.max(forgotten.revision);
+            self.ledger.runs.remove(name, forgotten.work().and_then(|work| work.job.as_ref()));
         }
     }
 }

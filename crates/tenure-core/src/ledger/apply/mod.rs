@@ -6,6 +6,7 @@ mod leader;
 mod operator;
 mod sessions;
 mod succession;
+mod work;
 
 use alloc::{string::String, vec::Vec};
 
@@ -74,6 +75,7 @@ impl<'a> Step<'a> {
                 self.proclaim(session, &election, token, value)
             }
             Command::Take { election, token, slot } => self.take(&election, token, slot),
+            Command::Report { election, token, report } => self.report(&election, token, report),
             Command::Member(change) => {
                 let (outcome, event) = self.ledger.members.apply(change);
                 if let Some(kind) = event {

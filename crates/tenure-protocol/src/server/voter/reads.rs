@@ -5,12 +5,13 @@ use tenure_core::{
     ElectionName, Moment, Sighting, View,
     candidate::Seen,
     ledger::{Election, Ledger},
+    work::Work,
 };
 use tenure_replica::Replica;
 
 use crate::{
     server::audience::{Urgency, Views},
-    wire::{ElectionDetail, ElectionLine, Push, Reply, WaitingCandidate},
+    wire::{ElectionDetail, ElectionLine, JobQuery, Push, Reply, WaitingCandidate},
 };
 
 /// Longest list in one answer, and how long all values and reasons in it may be together, in bytes:
@@ -19,6 +20,8 @@ const LINES: usize = 4096;
 const VALUES: usize = 1 << 20;
 /// What a candidate takes beside its name and value, at most.
 const BESIDE: usize = 100;
+/// Maximum encoded size of a run, and of the rest of a work record, in bytes.
+const RUN_BYTES: usize = 256;
 
 /// The ledger of a replica at one moment, as clients may see it.
 #[derive(Clone, Copy)]
@@ -97,7 +100,7 @@ impl<'a> Reads<'a> {
             found.select_nth_unstable_by_key(LINES, |(name, _)| *name);
             found.truncate(LINES);
         }
-        self.lines(found, more)
+        self.lines(found, more, Work::summary)
     }
 
     /// So many elections: those for which it matters most that somebody leads. There are more when one is
@@ -118,15 +121,45 @@ impl<'a> Reads<'a> {
             found.truncate(most);
         }
         let found = found.into_iter().map(|(_, name, election)| (name, election)).collect();
-        self.lines(found, more)
+        self.lines(found, more, Work::summary)
     }
 
-    /// An answer with these, in the order of their names.
-    fn lines(self, mut found: Vec<(&ElectionName, &Election)>, mut more: bool) -> Reply {
+    pub(super) fn jobs(self, query: &JobQuery) -> Reply {
+        let all = self.ledger().all_elections().iter().filter(|(name, _)| {
+            name.as_str().starts_with(&query.prefix)
+                && query.after.as_ref().is_none_or(|after| *name > after)
+        });
+        let mut found: Vec<_> = all
+            .filter_map(|(name, election)| {
+                let job = election.work()?.job.as_ref()?;
+                let is_optional = query.limit.is_some() && !job.health(query.now).is_problem();
+                Some((is_optional, name, election))
+            })
+            .collect();
+        let limit = query.limit.and_then(|limit| usize::try_from(limit).ok());
+        let limit = limit.map_or(LINES, |limit| limit.min(LINES));
+        let more = found.len() > limit;
+        if more {
+            found.select_nth_unstable_by_key(limit, |(is_optional, name, _)| (*is_optional, *name));
+            found.truncate(limit);
+        }
+        let found = found.into_iter().map(|(_, name, election)| (name, election)).collect();
+        self.lines(found, more, if query.with_runs { Work::clone } else { Work::summary })
+    }
+
+    /// A response with these elections in the order of their names, as many as fit.
+    fn lines(
+        self,
+        mut found: Vec<(&ElectionName, &Election)>,
+        mut more: bool,
+        work: fn(&Work) -> Work,
+    ) -> Reply {
         found.sort_unstable_by_key(|(name, _)| *name);
         let (mut lines, mut bytes) = (Vec::new(), 0);
         for (name, election) in found {
-            let line = self.line(name, election);
+            let line = self.line(name, election, work);
+            let job = line.work.as_ref().map(|work| work.job.as_ref());
+            bytes += RUN_BYTES * job.map_or(0, |job| 1 + job.map_or(0, |job| 1 + job.runs().len()));
             bytes += line.sighting.view.leader().map_or(0, |leader| leader.value.as_str().len());
             bytes += line.sighting.reason.as_ref().map_or(0, String::len);
             if bytes > VALUES {
@@ -138,13 +171,19 @@ impl<'a> Reads<'a> {
         Reply::List { lines, more }
     }
 
-    fn line(self, name: &ElectionName, election: &Election) -> ElectionLine {
+    fn line(
+        self,
+        name: &ElectionName,
+        election: &Election,
+        work: fn(&Work) -> Work,
+    ) -> ElectionLine {
         ElectionLine {
             election: name.clone(),
             sighting: self.sighting(name),
             candidates: count(election.candidates()),
             paused: election.is_paused(),
             left: election.tenure().and_then(|it| self.replica.session_left(it.session, self.now)),
+            work: election.work().map(work).map(Box::new),
         }
     }
 
@@ -170,7 +209,7 @@ impl<'a> Reads<'a> {
         let fitting = fitting.collect();
         let handover = tenure.and_then(|tenure| tenure.handover.as_ref());
         Some(ElectionDetail {
-            line: self.line(name, election),
+            line: self.line(name, election, Work::clone),
             handover: handover.map(|handover| handover.to.clone()),
             revoked: tenure.is_some_and(|tenure| tenure.revoked.is_some()),
             waiting: fitting,

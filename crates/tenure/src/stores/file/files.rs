@@ -3,8 +3,9 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::{self, File},
-    io::{self, Write},
+    io::{self, Read, Write},
     os::unix::fs::MetadataExt,
+    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
@@ -301,6 +302,36 @@ impl Directory {
             written.map_err(|error| failed(&path, &error))?;
         }
         Ok(taken)
+    }
+
+    /// The run record of a job. A file that is too long for one is cut, and so found unreadable.
+    pub(super) fn run_record(
+        &self,
+        election: &ElectionName,
+    ) -> Result<Option<Vec<u8>>, StoreError> {
+        let path = self.file(election, "runs");
+        let mut record = Vec::new();
+        let file = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(&path);
+        match file.and_then(|file| file.take(MAX_RECORD).read_to_end(&mut record)) {
+            Ok(_) => Ok(Some(record)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(failed(&path, &error)),
+        }
+    }
+
+    /// Replaces the run record if it is unchanged; the lock is held.
+    pub(super) fn replace_run_record(
+        &self,
+        election: &ElectionName,
+        expected: Option<&[u8]>,
+        record: &str,
+    ) -> Result<bool, StoreError> {
+        if self.run_record(election)?.as_deref() != expected {
+            return Ok(false);
+        }
+        let path = self.file(election, "runs");
+        let written = self.replace(&path, &self.file(election, "new"), record.as_bytes());
+        written.map(|()| true).map_err(|error| failed(&path, &error))
     }
 
     fn replace(&self, path: &Path, draft: &Path, text: &[u8]) -> io::Result<()> {

@@ -265,6 +265,23 @@ impl Files {
         })
     }
 
+    /// Runs a write for which this process must hold the election. It cannot be released meanwhile.
+    fn while_held<T: Send + 'static>(
+        &self,
+        election: ElectionName,
+        write: impl FnOnce(&Directory) -> Result<T, StoreError> + Send + 'static,
+    ) -> Answer<'_, T> {
+        self.aside(self.open.turn(&election), move |directory, open| {
+            let entry = open.of(&election);
+            let kept = lock(&entry.kept);
+            if !kept.as_ref().is_some_and(|(_, lock)| lock.is_granted()) {
+                let why = format!("this process does not hold {election}");
+                return Err(StoreError::Refused { why });
+            }
+            write(directory)
+        })
+    }
+
     /// Like [`Self::aside`], for work that ends a hold: it takes effect also when nobody waits for
     /// it any more. What is held here lasts as long as the process, if nobody ends it.
     fn surely<T: Send + 'static>(
@@ -441,17 +458,25 @@ impl Backend for Files {
         self.aside(Arc::clone(&self.turns.looks), move |directory, _| directory.list(&prefix))
     }
 
-    fn take(&self, slot: Slot) -> Answer<'_, Slot> {
-        self.aside(self.open.turn(&slot.election), move |directory, open| {
-            let place = open.of(&slot.election);
-            // Nobody gives the election up while this is written.
-            let kept = lock(&place.kept);
-            if !kept.as_ref().is_some_and(|(_, lock)| lock.is_granted()) {
-                let why = format!("this process does not hold {}", slot.election);
-                return Err(StoreError::Refused { why });
-            }
-            directory.take(&slot)
+    fn run_record(&self, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
+        self.aside(Arc::clone(&self.turns.looks), move |directory, _| {
+            directory.run_record(&election)
         })
+    }
+
+    fn replace_run_record(
+        &self,
+        election: ElectionName,
+        expected: Option<Vec<u8>>,
+        record: String,
+    ) -> Answer<'_, bool> {
+        self.while_held(election.clone(), move |directory| {
+            directory.replace_run_record(&election, expected.as_deref(), &record)
+        })
+    }
+
+    fn take(&self, slot: Slot) -> Answer<'_, Slot> {
+        self.while_held(slot.election.clone(), move |directory| directory.take(&slot))
     }
 
     fn slot(&self, election: ElectionName) -> Answer<'_, Option<Slot>> {

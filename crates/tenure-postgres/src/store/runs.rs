@@ -1,0 +1,44 @@
+//! Run records: the row `NAME!runs` of the table of slots. No election's name contains `!`.
+
+use tenure_core::{ElectionName, backend::StoreError};
+use tokio_postgres::types::Type;
+
+use super::StoreState;
+
+impl StoreState {
+    pub(super) async fn run_record(
+        &self,
+        election: ElectionName,
+    ) -> Result<Option<Vec<u8>>, StoreError> {
+        if !self.is_there(&self.sql.slots).await? {
+            return Ok(None);
+        }
+        let query = format!("SELECT slot FROM {} WHERE election = $1", self.sql.slots);
+        let rows = self.work.ask(&query, &[(&key(&election), Type::TEXT)]).await;
+        let rows = rows.map_err(|error| self.about_slots(error))?;
+        Ok(rows.first().map(|row| row.get::<_, String>("slot").into_bytes()))
+    }
+
+    pub(super) async fn replace_run_record(
+        &self,
+        election: ElectionName,
+        expected: Option<Vec<u8>>,
+        record: String,
+    ) -> Result<bool, StoreError> {
+        self.ensure_slots_table().await?;
+        let key = key(&election);
+        let expected = expected.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+        let params = [
+            (&self.lock_wait as _, Type::TEXT),
+            (&key as _, Type::TEXT),
+            (&record as _, Type::TEXT),
+            (&expected as _, Type::TEXT),
+        ];
+        let rows = self.work.ask(&self.sql.runs, &params).await;
+        Ok(!rows.map_err(|error| self.about_slots(error))?.is_empty())
+    }
+}
+
+fn key(election: &ElectionName) -> String {
+    format!("{election}!runs")
+}

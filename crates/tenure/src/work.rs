@@ -1,0 +1,145 @@
+//! Whether the work runs: the run records of jobs, and the state of services.
+//!
+//! A leader sends a [`WorkReport`] with [`Lead::report`]. `tenure jobs`, the dashboard and the
+//! metrics show the result, and [`Elector::job`] reads it.
+//!
+//! ```
+//! use tenure::{Elector, Error, WallTime, work::{Run, RunResult, WorkReport}};
+//!
+//! # fn now() -> WallTime { WallTime::from_micros(1) }
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Error> {
+//! let elector = Elector::connect("mem://reports").await?;
+//! elector.candidate("nightly", "a").run(|lead| async move {
+//!     let run = Run::start("2026-12-26", 1, "host-a", lead.token(), now());
+//!     lead.report(WorkReport::Run { run: run.clone(), expect_every: None }).await?;
+//!     // The work goes here.
+//!     let run = run.finish(RunResult::Succeeded, now());
+//!     lead.report(WorkReport::Run { run, expect_every: None }).await
+//! }).await?;
+//! assert!(elector.job("nightly").await?.is_some_and(|job| job.last_success().is_some()));
+//! # Ok(())
+//! # }
+//! ```
+
+mod store;
+
+use std::sync::Arc;
+
+#[cfg(has = "client")]
+use tenure_core::ledger::Outcome;
+pub use tenure_core::work::{
+    ExitStatus, Job, JobHealth, Run, RunResult, ServiceState, ServiceStatus, Work, WorkReport,
+};
+use tenure_core::{ElectionName, Token, backend::StoreError};
+#[cfg(has = "client")]
+use tenure_quorum::{client::ClientError, wire::JobQuery};
+use tokio::sync::oneshot;
+
+use crate::{
+    Elector, Error, Lead,
+    keeper::{Destination, Order},
+};
+
+impl Lead {
+    /// Reports on the work of this tenure. The result of a run is still accepted after the lease
+    /// was lost. External stores keep only runs, and ignore other reports.
+    ///
+    /// # Errors
+    /// [`Error::Work`] if the store refused or did not respond. [`Error::Lost`] once the
+    /// [`Leadership`](crate::Leadership) is dropped.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the report may or may not be recorded. It is safe to send it again.
+    pub async fn report(&self, report: WorkReport) -> Result<(), Error> {
+        let (reply, response) = oneshot::channel();
+        let election = self.election().clone();
+        self.order(Order::Report { election, token: self.token(), report, reply })?;
+        response.await.map_err(|_| Error::Closed)?.map_err(Error::Work)
+    }
+}
+
+impl Elector {
+    /// The runs of a job; none if no run was recorded for this election.
+    ///
+    /// # Errors
+    /// [`Error::Name`] for an invalid name. [`Error::Work`] or [`Error::Client`] if the store does
+    /// not respond, and [`Error::Work`] if its record is unreadable.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn job(&self, election: &str) -> Result<Option<Job>, Error> {
+        let election = ElectionName::new(election)?;
+        match self.reached() {
+            #[cfg(has = "client")]
+            Destination::Quorum(client) => {
+                let detail = client.brief(&election).await?;
+                Ok(detail.and_then(|detail| detail.line.work?.job))
+            }
+            Destination::Store(backend, ..) => {
+                let backend = Arc::clone(backend);
+                let read = async move { store::read(&*backend, election).await?.transpose() };
+                self.aside(async move { read.await.map_err(Error::Work) }).await
+            }
+        }
+    }
+
+    /// All jobs whose name has this prefix, in the order of their names. A job whose record is
+    /// unreadable is listed with that error. At a quorum, each job has only its last two runs.
+    ///
+    /// # Errors
+    /// [`Error::Work`] or [`Error::Client`] if the store does not respond or cannot list.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn jobs(
+        &self,
+        prefix: &str,
+    ) -> Result<Vec<(ElectionName, Result<Job, StoreError>)>, Error> {
+        let prefix = prefix.to_owned();
+        match self.reached() {
+            #[cfg(has = "client")]
+            Destination::Quorum(client) => {
+                let mut query = JobQuery { prefix, ..JobQuery::default() };
+                let mut jobs = Vec::new();
+                loop {
+                    let (page, more) = client.jobs(query.clone()).await?;
+                    query.after = page.last().map(|line| line.election.clone());
+                    let page = page.into_iter();
+                    jobs.extend(page.filter_map(|line| Some((line.election, Ok(line.work?.job?)))));
+                    if !more || query.after.is_none() {
+                        return Ok(jobs);
+                    }
+                }
+            }
+            Destination::Store(backend, ..) => {
+                let backend = Arc::clone(backend);
+                self.aside(async move { store::list(backend, prefix).await.map_err(Error::Work) })
+                    .await
+            }
+        }
+    }
+}
+
+/// Sends a report to the store. Runs on the keeper's runtime.
+pub(crate) async fn send(
+    destination: Destination,
+    election: ElectionName,
+    token: Token,
+    report: WorkReport,
+) -> Result<(), StoreError> {
+    if !report.is_valid_for(token) {
+        let why = format!("the report is not one of token {token}, or its texts are too long");
+        return Err(StoreError::Refused { why });
+    }
+    match destination {
+        #[cfg(has = "client")]
+        Destination::Quorum(client) => match client.report(election, token, report).await {
+            Ok(Outcome::Refused(refusal)) => Err(StoreError::Refused { why: refusal.to_string() }),
+            Ok(_) => Ok(()),
+            Err(ClientError::Refused { why }) => Err(StoreError::Refused { why }),
+            Err(error) => Err(StoreError::Unavailable { why: error.to_string() }),
+        },
+        Destination::Store(backend, ..) => store::write(&*backend, election, report).await,
+    }
+}
