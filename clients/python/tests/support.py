@@ -18,13 +18,13 @@ from typing import Any, Callable, NamedTuple, TypeVar
 
 T = TypeVar("T")
 HERE = Path(__file__).parent
-PATIENCE = 60
+TIMEOUT = 60
 # For tests that expect one unbroken tenure on a busy machine, and never wait for a lease.
 LONG = 30
 
 
 def until(what: str, found: Callable[[], T | None]) -> T:
-    end = time.monotonic() + PATIENCE
+    end = time.monotonic() + TIMEOUT
     while not (result := found()):
         assert time.monotonic() < end, f"waited in vain for {what}"
         time.sleep(0.02)
@@ -95,8 +95,8 @@ class Process:
         return now
 
     def exit_code(self) -> int:
-        code = self.popen.wait(PATIENCE)
-        self._reader.join(PATIENCE)
+        code = self.popen.wait(TIMEOUT)
+        self._reader.join(TIMEOUT)
         return code
 
     def close(self) -> None:

@@ -10,7 +10,7 @@ import threading
 import time
 
 import pytest
-from support import LONG, PATIENCE, ask, until
+from support import LONG, TIMEOUT, ask, until
 
 import tenure
 from tenure import Leadership, Ports
@@ -29,10 +29,10 @@ class Body:
     def __call__(self, leadership: Leadership) -> None:
         self.calls.put(leadership)
         leadership.sleep()
-        self.may_return.wait(PATIENCE)
+        self.may_return.wait(TIMEOUT)
 
     def next(self) -> Leadership:
-        return self.calls.get(timeout=PATIENCE)
+        return self.calls.get(timeout=TIMEOUT)
 
 
 def operate(at: Ports, operation: str, election: str) -> None:
@@ -72,7 +72,7 @@ def test_close_waits_for_the_body_and_keeps_others_out(at: Ports, election: str)
     with tenure.campaign(election, at=at, id="b").start(other):
         closing = threading.Thread(target=first.close)
         closing.start()
-        assert not leadership.sleep(PATIENCE)
+        assert not leadership.sleep(TIMEOUT)
         time.sleep(4)  # Longer than the lease.
         assert closing.is_alive() and other.calls.empty() and leadership.remaining() > 0
         slow.may_return.set()
@@ -88,7 +88,7 @@ def test_who_is_told_to_stop_contends_again(at: Ports, election: str, operation:
         first = one.next()
         with tenure.campaign(election, at=at, id="b", ttl=LONG).start(other):
             operate(at, operation, election)
-            assert not first.sleep(PATIENCE)
+            assert not first.sleep(TIMEOUT)
             assert (first.remaining() > 0) == (operation == "transfer")
             assert other.calls.empty()
             one.may_return.set()
@@ -201,7 +201,7 @@ def test_an_outage_is_said_once_and_is_not_a_no(caplog: pytest.LogCaptureFixture
         first, events = body.next(), tenure.observe("jobs")
         assert next(events)["leader"]["token"] == first.token
         with store.outage():
-            assert not first.sleep(PATIENCE)
+            assert not first.sleep(TIMEOUT)
             assert next(events)["view"] == "unknown"
             with pytest.raises(tenure.Unavailable):
                 tenure.leader("jobs")
@@ -210,8 +210,8 @@ def test_an_outage_is_said_once_and_is_not_a_no(caplog: pytest.LogCaptureFixture
         assert body.next().token > first.token
         assert next(events)["event"] == "now"
     said = [it.message for it in caplog.records if it.levelno == logging.WARNING]
-    assert sum("no port of Tenure answers" in it for it in said) == 1
-    assert sum("answers again" in it for it in said) == 1
+    assert sum("no Tenure port is reachable" in it for it in said) == 1
+    assert sum("reachable again" in it for it in said) == 1
 
 
 def test_observers_follow(at: Ports, election: str) -> None:

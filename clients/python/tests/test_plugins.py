@@ -13,7 +13,7 @@ from typing import Callable
 
 import pytest
 from apscheduler.executors.pool import ProcessPoolExecutor
-from support import PATIENCE, Process, Stage, assert_no_stale_work, until
+from support import TIMEOUT, Process, Stage, assert_no_stale_work, until
 
 import tenure.apscheduler
 import tenure.testing
@@ -100,7 +100,7 @@ def test_apscheduler_leaves_a_shared_store_to_the_leader(stage: Stage) -> None:
         campaign = tenure.campaign("jobs", id="b", ttl=30)
         scheduler = tenure.apscheduler.BackgroundScheduler(campaign, jobstores=stores)
         tenure.campaign("jobs", id="a", ttl=30).lead(hold)
-        assert tokens.get(timeout=PATIENCE) == 2
+        assert tokens.get(timeout=TIMEOUT) == 2
         until("the job's removal", lambda: not scheduler.get_jobs())
         scheduler.shutdown()
 
@@ -155,5 +155,5 @@ def test_a_job_that_shuts_its_scheduler_down_does_not_wait_for_itself() -> None:
         scheduler = tenure.apscheduler.BackgroundScheduler(tenure.campaign("jobs"))
         scheduler.add_job(job, "interval", seconds=0.2)
         scheduler.start()
-        assert ended.wait(PATIENCE)
+        assert ended.wait(TIMEOUT)
         until("the release", lambda: tenure.leader("jobs") is None)

@@ -26,9 +26,9 @@ def leads(at: tenure.Ports | str) -> bool:
     ("urls", "words"),
     [
         (f"https://me:{SECRET},x@localhost", "TENURE_HTTP_TOKEN_FILE"),
-        (f"http://localhost/?token={SECRET}", r"has \?"),
-        ("tenure://127.0.0.1:7400,127.0.0.1:7401", "speaks no HTTP"),
-        ("localhost:port", "is no URL"),
+        (f"http://localhost/?token={SECRET}", r"contains \?"),
+        ("tenure://127.0.0.1:7400,127.0.0.1:7401", "not an HTTP port"),
+        ("localhost:port", "not a valid URL"),
         ("http://", "no host"),
         (" , ", "empty"),
     ],

@@ -152,7 +152,7 @@ def test_a_killed_leader_starts_again_under_its_id(stage: Stage) -> None:
 def test_it_waits_for_its_node_and_keeps_its_token_over_a_restart(stage: Stage) -> None:
     address = free_address()
     worker = stage.worker("--id a --ttl-ms 20000", TENURE_HTTP=f"{free_address()}, {address}")
-    until("a complaint", lambda: "no port of Tenure answers" in worker.other)
+    until("a complaint", lambda: "no Tenure port is reachable" in worker.other)
     node = stage.node(f"--http={address}")
     token = worker.says("work").token
     node.close()

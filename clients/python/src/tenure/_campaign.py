@@ -10,13 +10,13 @@ import threading
 from collections.abc import Awaitable, Coroutine, Iterator
 from typing import Any, Callable, Generic, Literal, TypeVar, overload
 
-from ._bell import Bell
-from ._candidacy import Terms
-from ._engine import log
+from ._candidacy import Config
 from ._errors import Error
+from ._io_thread import log
 from ._leadership import Leadership
-from ._ports import At, Ports, find
-from ._run import Run
+from ._notify import Notifier
+from ._ports import At, Ports, resolve_ports
+from ._runner import Runner
 
 T = TypeVar("T")
 Body = Callable[[Leadership], Any]
@@ -73,14 +73,14 @@ class Campaign:
         if on_overrun not in (None, "kill"):
             raise ValueError(f'on_overrun is {on_overrun!r}; give "kill" or None')
         kills = on_overrun == "kill"
-        self._terms = Terms(
+        self._config = Config(
             election, id, ttl, hang, value, priority, rank, ends_with_process, kills
         )
-        self._at = None if at is None else find(at)
-        self._runs: set[Run] = set()
+        self._at = None if at is None else resolve_ports(at)
+        self._runs: set[Runner] = set()
         self._tasks: set[asyncio.Task[None]] = set()
         self._closed = self._in_async_with = False
-        self._bell = Bell()
+        self._notifier = Notifier()
 
     @overload
     def lead(self, body: Callable[[Leadership], Awaitable[T]]) -> Coroutine[Any, Any, T | None]: ...
@@ -94,8 +94,8 @@ class Campaign:
         body, await the call; such a body is also told to stop by being cancelled.
         """
         if self._in_async_with or _is_async(body):
-            return _result(self._lead_in_task(self._terms, body))
-        attempt = self._lead_in_thread(self._terms, body)
+            return _result(self._lead_in_task(self._config, body))
+        attempt = self._lead_in_thread(self._config, body)
         return attempt.result if attempt.finished else None
 
     @overload
@@ -116,24 +116,24 @@ class Campaign:
         With `slot`, only if nobody has taken that slot or a later one; slots are ordered by their
         bytes, as ISO dates are. Raises `Unavailable` if ports fail for `timeout` seconds.
         """
-        terms = dataclasses.replace(self._terms, waits=False, slot=slot)
+        config = dataclasses.replace(self._config, waits=False, slot=slot)
         if self._in_async_with or _is_async(body):
-            return self._lead_in_task(terms, body, timeout)
-        return self._lead_in_thread(terms, body, timeout)
+            return self._lead_in_task(config, body, timeout)
+        return self._lead_in_thread(config, body, timeout)
 
     def start(self, body: Body) -> Campaign:
         """Runs `lead` in the background: in a thread, or an `async` body in a task.
 
         Nobody is there to catch errors, so they are logged, and it contends again after a pause.
         """
-        ports = find(self._at)
+        ports = resolve_ports(self._at)
         if _is_async(body):
             task = asyncio.get_running_loop().create_task(self._persist_in_task(body, ports))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
         else:
             atexit.register(self.close)
-            name, work = f"tenure {self._terms.election}", self._persist_in_thread
+            name, work = f"tenure {self._config.election}", self._persist_in_thread
             threading.Thread(target=work, args=(body, ports), name=name, daemon=True).start()
         return self
 
@@ -144,19 +144,19 @@ class Campaign:
         returns at once, and `lead` returns after the release.
         """
         self._closed = True
-        self._bell.ring()
+        self._notifier.notify()
         runs = self._runs.copy()
         for run in runs:
             run.stop()
         for run in runs:
             if wait and run.thread != threading.get_ident():
-                run.bell.wait(run.has_ended)
+                run.notifier.wait(run.has_ended)
 
     async def aclose(self) -> None:
         """`close` for asyncio."""
         self.close(wait=False)
         for run in self._runs.copy():
-            await run.bell.until(run.has_ended)
+            await run.notifier.wait_async(run.has_ended)
         loop = asyncio.get_running_loop()
         if tasks := [task for task in self._tasks if task.get_loop() is loop]:
             await asyncio.wait(tasks)
@@ -176,11 +176,11 @@ class Campaign:
 
     def _fresh(self) -> Campaign:
         """An open campaign with the same options."""
-        fresh = Campaign(self._terms.election, at=self._at)
-        fresh._terms = self._terms
+        fresh = Campaign(self._config.election, at=self._at)
+        fresh._config = self._config
         return fresh
 
-    def _begin(self, run: Run) -> None:
+    def _begin(self, run: Runner) -> None:
         if not self._closed:
             run.begin()
             self._runs.add(run)
@@ -188,16 +188,16 @@ class Campaign:
             run.stop()
 
     def _lead_in_thread(
-        self, terms: Terms, body: Body, timeout: float = float("inf"), ports: Ports | None = None
+        self, config: Config, body: Body, timeout: float = float("inf"), ports: Ports | None = None
     ) -> Attempt[Any]:
-        run = Run(terms, ports or find(self._at), timeout)
+        run = Runner(config, ports or resolve_ports(self._at), timeout)
         try:
             self._begin(run)
             while True:
-                run.bell.wait(run.has_news)
+                run.notifier.wait(run.has_news)
                 ended = run.has_ended()
                 if leadership := run.take():
-                    with _Call(run, terms, leadership) as call:
+                    with _Call(run, config, leadership) as call:
                         call.result = _not_awaitable(body(leadership))
                     if call.attempt:
                         return call.attempt
@@ -205,21 +205,21 @@ class Campaign:
                     return Attempt()
         finally:
             run.leave()
-            run.bell.wait(run.has_ended)
+            run.notifier.wait(run.has_ended)
             self._runs.discard(run)
 
     async def _lead_in_task(
-        self, terms: Terms, body: Body, timeout: float = float("inf"), ports: Ports | None = None
+        self, config: Config, body: Body, timeout: float = float("inf"), ports: Ports | None = None
     ) -> Attempt[Any]:
-        run = Run(terms, ports or find(self._at), timeout)
+        run = Runner(config, ports or resolve_ports(self._at), timeout)
         task: asyncio.Task[Attempt[Any]] | None = None
         try:
             self._begin(run)
             while True:
-                await run.bell.until(run.has_news)
+                await run.notifier.wait_async(run.has_news)
                 ended = run.has_ended()
                 if leadership := run.take():
-                    task = asyncio.ensure_future(_call_async(run, terms, leadership, body))
+                    task = asyncio.ensure_future(_call_async(run, config, leadership, body))
                     if attempt := await _supervise(run, leadership, task):
                         return attempt
                 elif ended:
@@ -229,42 +229,42 @@ class Campaign:
             if task is None or task.done():
                 run.leave()
                 if not run.has_ended():
-                    await run.bell.until(run.has_ended)
+                    await run.notifier.wait_async(run.has_ended)
                 self._runs.discard(run)
 
     def _persist_in_thread(self, body: Body, ports: Ports) -> None:
         for pause in _pauses():
             try:
-                self._lead_in_thread(self._terms, body, ports=ports)
+                self._lead_in_thread(self._config, body, ports=ports)
                 break
             except Exception as error:
                 self._complain(error, pause)
-            if self._bell.wait(lambda: self._closed, pause):
+            if self._notifier.wait(lambda: self._closed, pause):
                 break
 
     async def _persist_in_task(self, body: Body, ports: Ports) -> None:
         for pause in _pauses():
             try:
-                await self._lead_in_task(self._terms, body, ports=ports)
+                await self._lead_in_task(self._config, body, ports=ports)
                 break
             except Exception as error:
                 self._complain(error, pause)
-            if await self._bell.until(lambda: self._closed, pause):
+            if await self._notifier.wait_async(lambda: self._closed, pause):
                 break
 
     def _complain(self, error: Exception, pause: int) -> None:
         then = "" if self._closed else f"; contending again in {pause} s"
         trace = None if isinstance(error, Error) else error
         log.error(
-            "the campaign for %s failed: %s%s", self._terms.election, error, then, exc_info=trace
+            "the campaign for %s failed: %s%s", self._config.election, error, then, exc_info=trace
         )
 
 
 class _Call:
     """Stands around one call of a body, and decides whether it was the last."""
 
-    def __init__(self, run: Run, terms: Terms, leadership: Leadership) -> None:
-        self._run, self._terms, self._leadership = run, terms, leadership
+    def __init__(self, run: Runner, config: Config, leadership: Leadership) -> None:
+        self._run, self._config, self._leadership = run, config, leadership
         self.result: Any = None
         self.attempt: Attempt[Any] = Attempt()
 
@@ -280,7 +280,7 @@ class _Call:
             or exits
             or self._run.stopped
             or self._run.is_inherited()
-            or not self._terms.waits
+            or not self._config.waits
         ):
             self.attempt = Attempt(True, finished, self.result)
             self._run.leave()
@@ -288,27 +288,29 @@ class _Call:
         if error and not was_cancelled:
             # Such as a fence that refused its token.
             what = "the body for %s failed after it was told to stop; contending again"
-            log.warning(what, self._terms.election, exc_info=error)
+            log.warning(what, self._config.election, exc_info=error)
         self._run.give_back(self._leadership)
         return True
 
 
-async def _call_async(run: Run, terms: Terms, leadership: Leadership, body: Body) -> Attempt[Any]:
+async def _call_async(
+    run: Runner, config: Config, leadership: Leadership, body: Body
+) -> Attempt[Any]:
     if not leadership.check():  # Other tasks have run since it was taken.
         return Attempt()
-    with _Call(run, terms, leadership) as call:
+    with _Call(run, config, leadership) as call:
         call.result = await body(leadership)
     return call.attempt
 
 
 async def _supervise(
-    run: Run, leadership: Leadership, task: asyncio.Task[Attempt[Any]]
+    run: Runner, leadership: Leadership, task: asyncio.Task[Attempt[Any]]
 ) -> Attempt[Any]:
     """Cancels the body when it should stop. Returns only after it, even if cancelled itself."""
-    task.add_done_callback(lambda _: leadership._bell.ring())
+    task.add_done_callback(lambda _: leadership._notifier.notify())
     cancelled: asyncio.CancelledError | None = None
     try:
-        await leadership._bell.until(lambda: task.done() or not leadership.check())
+        await leadership._notifier.wait_async(lambda: task.done() or not leadership.check())
     except asyncio.CancelledError as error:
         cancelled = error
         run.stop()

@@ -10,11 +10,11 @@ from dataclasses import dataclass
 from typing import Any, Callable
 from urllib.parse import quote, urlencode
 
-from ._bell import Bell, clock
-from ._engine import Silence, end, limit
-from ._errors import Error, Refused, Unavailable, passes
-from ._http import parsed
-from ._ports import Port, Route, Stream, election_path
+from ._errors import Error, Refused, Unavailable, is_retryable
+from ._http import parse_json
+from ._io_thread import RequestTimeout, cancel_all, timeout_after
+from ._notify import Notifier, clock
+from ._ports import Port, PortSelector, Stream, election_path
 
 # A port waits 5 s for its store's first word, and before that 2 s for an id to become free.
 FIRST_WORD = 10.0
@@ -23,7 +23,7 @@ MOST_SILENCES = 8
 
 
 @dataclass(frozen=True)
-class Terms:
+class Config:
     """What a campaign asks for."""
 
     election: str
@@ -42,22 +42,22 @@ class Terms:
 class Candidacy:
     """What ports have said of one tenure. Calls `changed` after each word. Runs on the engine."""
 
-    def __init__(self, terms: Terms, route: Route, changed: Callable[[], None]) -> None:
+    def __init__(self, config: Config, selector: PortSelector, changed: Callable[[], None]) -> None:
         self.token: int | None = None
         self.deadline = 0.0
-        self.ttl = self._hang = terms.ttl
+        self.ttl = self._hang = config.ttl
         self.lost = self.hands_over = self.has_asked = False
         # Why no port holds it any more.
         self.failure: BaseException | None = None
-        self._terms, self._route, self._changed = terms, route, changed
-        name = terms.id or f"{socket.gethostname()}-{os.getpid()}"
-        self._path = f"{election_path(terms.election)}/candidates/{quote(name, safe='')}"
+        self._config, self._selector, self._changed = config, selector, changed
+        name = config.id or f"{socket.gethostname()}-{os.getpid()}"
+        self._path = f"{election_path(config.election)}/candidates/{quote(name, safe='')}"
         self._port: Port | None = None
         self._connected = self._leaves = self._check_now = False
         self._key: str | None = None
         # After a loss the port contends on, and may win a tenure that this candidacy never uses.
         self._latest: int | None = None
-        self._bell = Bell()
+        self._notifier = Notifier()
         self._holding = asyncio.ensure_future(self._hold())
 
     @property
@@ -73,12 +73,12 @@ class Candidacy:
         self._leaves = True
         try:
             if not self._connected:
-                await end(self._holding)
+                await cancel_all(self._holding)
             if self._port and (self._connected or self._latest is not None):
-                with contextlib.suppress(Error), limit(self._patience, self._port):
+                with contextlib.suppress(Error), timeout_after(self._patience, self._port):
                     await self._delete(self._port)
         finally:
-            await end(self._holding)
+            await cancel_all(self._holding)
 
     @property
     def _patience(self) -> float:
@@ -88,28 +88,28 @@ class Candidacy:
     async def _delete(self, port: Port) -> None:
         token = self._latest
         try:
-            await port.ask("DELETE", self._path + ("" if token is None else f"?token={token}"))
+            await port.call("DELETE", self._path + ("" if token is None else f"?token={token}"))
         except Refused as refused:
             if refused.code != "token_changed":
                 raise
             # Only a token from this connection's own lines: another process may have the same id.
-            elected = await self._bell.until(lambda: self._latest != token, 0.1)
+            elected = await self._notifier.wait_async(lambda: self._latest != token, 0.1)
             if self._connected and (elected or token is not None):
                 query = f"?token={self._latest}" if elected else ""
-                await port.ask("DELETE", self._path + query)
+                await port.call("DELETE", self._path + query)
 
     async def _hold(self) -> None:
         try:
             while True:
                 try:
-                    await self._attend(self._route.port)
+                    await self._attend(self._selector.port)
                 except Error as error:
                     if isinstance(error, Refused) and error.code == "tenure_over":
                         self.lost = True
                         return
-                    if not self._key or self.lost or self._leaves or not passes(error):
+                    if not self._key or self.lost or self._leaves or not is_retryable(error):
                         raise
-                    await self._route.fails(error)
+                    await self._selector.failed(error)
         except Exception as error:
             self.failure = error
         finally:
@@ -117,14 +117,14 @@ class Candidacy:
 
     async def _attend(self, port: Port) -> None:
         """Holds the candidacy at one port, until that fails."""
-        with limit(self._patience, port):
+        with timeout_after(self._patience, port):
             can = await _abilities(port)
         if self._key and "resume" not in can:
             self.lost = clock() >= self.deadline
             raise Unavailable(f"{port} is too old to go on with a tenure")
         with contextlib.closing(port.connection()) as stream:
             self.has_asked = True
-            with limit(2 * self._patience if self._key else FIRST_WORD, port):
+            with timeout_after(2 * self._patience if self._key else FIRST_WORD, port):
                 await stream.request("PUT", f"{self._path}?{self._query(port, can)}")
             self._port, self._connected = port, True
             self._hang, self._check_now = self.ttl, self.token is not None
@@ -134,22 +134,22 @@ class Candidacy:
                 done.pop().result()
             finally:
                 self._connected = False
-                await end(*both)
+                await cancel_all(*both)
 
     def _query(self, port: Port, can: list[Any]) -> str:
-        terms = self._terms
-        query: dict[str, object] = {"checks": "true", "ttl_ms": round(terms.ttl * 1000)}
-        query.update(value=terms.value, priority=terms.priority, rank=terms.rank)
-        if "pid" in can and terms.ends_with_process:
+        config = self._config
+        query: dict[str, object] = {"checks": "true", "ttl_ms": round(config.ttl * 1000)}
+        query.update(value=config.value, priority=config.priority, rank=config.rank)
+        if "pid" in can and config.ends_with_process:
             query.update(_process())
         if "hang_ms" in can:
-            query["hang_ms"] = round(max(terms.hang, terms.ttl) * 1000)
+            query["hang_ms"] = round(max(config.hang, config.ttl) * 1000)
         if self._key:
             query["resume"] = self._key
         elif "resume" in can:
             query["resumable"] = "true"
-        if not terms.waits and not self._key:
-            name, value = ("wait_ms", "0") if terms.slot is None else ("slot", terms.slot)
+        if not config.waits and not self._key:
+            name, value = ("wait_ms", "0") if config.slot is None else ("slot", config.slot)
             if name not in can:
                 raise Error(f"{port} does not offer `{name}`, which try_lead needs; upgrade it")
             query[name] = value
@@ -159,16 +159,16 @@ class Candidacy:
     async def _listen(self, stream: Stream) -> None:
         while True:
             if line := await stream.line():
-                self._hear(parsed(line, self._port))
+                self._hear(parse_json(line, self._port))
                 if self._check_now:
-                    self._bell.ring()
+                    self._notifier.notify()
                 self._changed()
             await asyncio.sleep(0)  # A flood of lines must not hold up other campaigns.
 
     def _hear(self, line: dict[str, Any]) -> None:
         event, token = line.get("event"), _count(line, "token")
         if event == "contends":
-            self._route.works()
+            self._selector.succeeded()
             self.ttl = _seconds(line, "ttl_ms") or self.ttl
             self._hang = _seconds(line, "hang_ms") or self.ttl
         elif event == "elected" and token is not None:
@@ -196,16 +196,16 @@ class Candidacy:
         while True:
             # Reckoned anew after the wait, since `contends` may have slowed the pace.
             while not self._check_now and (left := sent + self._pause() - clock()) > 0:
-                await self._bell.until(lambda: self._check_now, min(left, self._pause()))
+                await self._notifier.wait_async(lambda: self._check_now, min(left, self._pause()))
             self._check_now = False
             # Counted from before the question, so that no delay makes it believe too long.
             sent, token = clock(), self.token
             try:
-                with limit(self.ttl / 4, port):
-                    answer = await port.ask("POST", f"{self._path}/check")
+                with timeout_after(self.ttl / 4, port):
+                    answer = await port.call("POST", f"{self._path}/check")
             except Error as error:
                 silences += 1
-                if isinstance(error, Silence) and self._bears(silences):
+                if isinstance(error, RequestTimeout) and self._bears(silences):
                     continue
                 # If a refusal is for good, the next PUT hears it too.
                 raise Unavailable(str(error)) from None
@@ -215,7 +215,7 @@ class Candidacy:
 
     def _bears(self, silences: int) -> bool:
         """Whether to stay with a port that is slow. Only checks give time, so that is safe."""
-        if not self._route.has_others:
+        if not self._selector.has_alternatives:
             # It may be overloaded, and a new PUT from each of its clients would keep it so.
             return silences < MOST_SILENCES
         return not self._key and clock() < self.deadline  # This tenure cannot move.
@@ -236,7 +236,7 @@ class Candidacy:
 
 async def _abilities(port: Port) -> list[Any]:
     try:
-        can = (await port.ask("GET", "/v1")).get("can")
+        can = (await port.call("GET", "/v1")).get("can")
     except Refused as refused:
         if refused.status != 404:
             raise

@@ -1,4 +1,4 @@
-"""What can go wrong. Messages say what happened, why, and what to do; none holds a secret."""
+"""Errors. Messages say what happened, why, and what to do, and never contain a secret."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ class Error(Exception):
 
 
 class Unavailable(Error):
-    """No port gave an answer. That says nothing about who leads."""
+    """No port responded, so the state of the election is unknown."""
 
 
 class Refused(Error):
-    """A port said no. `tenure explain CODE` tells more."""
+    """A port rejected the request. `tenure explain CODE` has details."""
 
     def __init__(
         self, message: str, code: str = "other", retryable: bool = False, status: int = 409
@@ -23,8 +23,8 @@ class Refused(Error):
         self.status = status
 
 
-def passes(error: Error) -> bool:
-    """Whether trying again may help."""
+def is_retryable(error: Error) -> bool:
+    """Whether the same request may succeed later."""
     if isinstance(error, Refused):
         return error.retryable or error.code in ("duplicate", "banned")
     return isinstance(error, Unavailable)

@@ -1,4 +1,4 @@
-"""As much of HTTP/1.1 as a port speaks. It runs on the engine, and uses no proxy."""
+"""A minimal HTTP/1.1 client. It runs on the I/O thread and ignores proxy settings."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ._credentials import Credentials
-from ._engine import new_socket
 from ._errors import Error, Refused, Unavailable
+from ._io_thread import new_socket
 
-LONGEST_LINE = 1 << 20
-LONGEST_BODY = 8 << 20
-MOST_HEADERS = 100
-# The checks of all campaigns of a process share so many connections to a port.
-SHARED = 4
-IDLE_SECONDS = 30
+MAX_LINE_LEN = 1 << 20
+MAX_BODY_LEN = 8 << 20
+MAX_HEADERS = 100
+# Connections per port, shared by the checks of all campaigns in a process.
+POOL_SIZE = 4
+IDLE_TIMEOUT = 30
 
 
 @dataclass(frozen=True)
 class HttpPort:
-    """One port. Equal ones share their connections."""
+    """The address and credentials of a port. Equal instances share a connection pool."""
 
     secure: bool
     host: str
@@ -46,10 +46,10 @@ class HttpPort:
     def connection(self) -> Connection:
         return Connection(self)
 
-    async def ask(self, method: str, path: str) -> dict[str, Any]:
-        """A short request, which may be sent twice, on a shared connection."""
+    async def call(self, method: str, path: str) -> dict[str, Any]:
+        """Sends a short, idempotent request on a pooled connection."""
         pool = _pool(self)
-        async with pool.places:
+        async with pool.permits:
             while True:
                 reused = bool(pool.idle)
                 connection = pool.take() if reused else Connection(self)
@@ -57,17 +57,17 @@ class HttpPort:
                     await connection.request(method, path)
                     return await connection.json()
                 except Unavailable:
-                    if not reused:  # Else the port may merely have closed what was idle.
+                    if not reused:  # The port may have closed an idle connection: retry.
                         raise
                 finally:
-                    pool.give(connection)
+                    pool.release(connection)
 
 
 class Pool:
-    """What the users of one port share."""
+    """Idle connections and the pending DNS lookup of one port."""
 
     def __init__(self) -> None:
-        self.places = asyncio.Semaphore(SHARED)
+        self.permits = asyncio.Semaphore(POOL_SIZE)
         self.idle: dict[Connection, asyncio.TimerHandle] = {}
         self.lookup: concurrent.futures.Future[Any] | None = None
 
@@ -76,10 +76,10 @@ class Pool:
         timer.cancel()
         return connection
 
-    def give(self, connection: Connection) -> None:
+    def release(self, connection: Connection) -> None:
         if connection.reusable:
             loop = asyncio.get_running_loop()
-            self.idle[connection] = loop.call_later(IDLE_SECONDS, self._drop, connection)
+            self.idle[connection] = loop.call_later(IDLE_TIMEOUT, self._drop, connection)
         else:
             connection.close()
 
@@ -88,27 +88,27 @@ class Pool:
         connection.close()
 
     async def addresses(self, host: str, number: int) -> Any:
-        """Looks a name up in a thread: asyncio's executor is gone once the main thread ends."""
+        """Resolves a name in a thread: asyncio's executor is gone once the main thread ends."""
         with contextlib.suppress(socket.gaierror):
             return socket.getaddrinfo(host, number, 0, socket.SOCK_STREAM, 0, socket.AI_NUMERICHOST)
         if self.lookup is None or self.lookup.done():
             lookup = self.lookup = concurrent.futures.Future()
             lookup.set_running_or_notify_cancel()  # No single waiter can cancel it.
 
-            def look() -> None:
+            def resolve() -> None:
                 try:
                     lookup.set_result(socket.getaddrinfo(host, number, 0, socket.SOCK_STREAM))
                 except OSError as error:
                     lookup.set_exception(error)
 
             try:
-                threading.Thread(target=look, name="tenure-lookup", daemon=True).start()
-            except RuntimeError:  # The interpreter exits.
-                look()
+                threading.Thread(target=resolve, name="tenure-lookup", daemon=True).start()
+            except RuntimeError:  # The interpreter is exiting.
+                resolve()
         return await asyncio.wrap_future(self.lookup)
 
 
-# By event loop too: a child has an engine of its own.
+# Keyed by event loop too: a forked child has its own I/O thread.
 _pools: dict[tuple[asyncio.AbstractEventLoop, HttpPort], Pool] = {}
 
 
@@ -129,17 +129,17 @@ class Connection:
         self._reader: asyncio.StreamReader
         self._token: str | None = None
         self._buffer = bytearray()
-        self._chunked = self._keeps = False
-        self._left: int | None = None
+        self._chunked = self._keep_alive = False
+        self._remaining: int | None = None
 
     def close(self) -> None:
         if self._writer:
             self._writer.transport.abort()
 
     async def request(self, method: str, path: str, last_event: str = "") -> None:
-        """Sends a request and reads the head of the answer. Any status but 200 is raised."""
+        """Sends a request and reads the response headers. Raises for any status but 200."""
         self.reusable = False
-        with self._explained():
+        with self._translate_errors():
             writer = self._writer or await self._open()
             body = "{}" if method == "POST" else ""
             head = [f"{method} {self._port.prefix}{path} HTTP/1.1", f"Host: {self._port.authority}"]
@@ -150,30 +150,30 @@ class Connection:
             if last_event:
                 head.append(f"Last-Event-ID: {last_event}")
             writer.write("\r\n".join([*head, "", body]).encode())
-            status = await self._head()
+            status = await self._read_head()
             while status < 200:
-                status = await self._head()
+                status = await self._read_head()
             if status != 200:
-                body_read = await self._body()
-                # The next connection reads the token file anew.
+                body_read = await self._read_body()
+                # The next connection rereads the token file.
                 self.reusable = self.reusable and status != 401
-                raise _refusal(self._port, status, body_read)
+                raise _parse_error(self._port, status, body_read)
 
     async def json(self) -> dict[str, Any]:
-        with self._explained():
-            body = await self._body()
-        return parsed(body, self._port)
+        with self._translate_errors():
+            body = await self._read_body()
+        return parse_json(body, self._port)
 
     async def line(self) -> bytes:
-        """The next whole line of an answer that is meant to go on."""
-        with self._explained():
+        """The next complete line of a streaming response."""
+        with self._translate_errors():
             while (end := self._buffer.find(b"\n")) < 0:
-                if len(self._buffer) > LONGEST_LINE:
+                if len(self._buffer) > MAX_LINE_LEN:
                     raise ValueError
-                piece = await self._piece()
-                if not piece:
+                chunk = await self._read_chunk()
+                if not chunk:
                     raise EOFError
-                self._buffer += piece
+                self._buffer += chunk
         line = bytes(self._buffer[:end])
         del self._buffer[: end + 1]
         return line.rstrip(b"\r")
@@ -185,22 +185,22 @@ class Connection:
         failure = OSError("its name has no address")
         for family, _, _, _, address in await _pool(port).addresses(port.host, port.number):
             try:
-                plain = await _connected(family, address)
+                sock = await _connect(family, address)
             except OSError as error:
                 failure = error
                 continue
             self._reader, self._writer = await asyncio.open_connection(
-                sock=plain, ssl=context, server_hostname=port.host if context else None
+                sock=sock, ssl=context, server_hostname=port.host if context else None
             )
             return self._writer
         raise failure
 
-    async def _head(self) -> int:
+    async def _read_head(self) -> int:
         version, status, *_ = (await self._reader.readuntil()).split()
         if not version.startswith(b"HTTP/1."):
             raise ValueError
         headers = {}
-        for _ in range(MOST_HEADERS):
+        for _ in range(MAX_HEADERS):
             name, colon, value = (await self._reader.readuntil()).lower().partition(b":")
             if not colon:
                 break
@@ -209,91 +209,91 @@ class Connection:
             raise ValueError
         self._chunked = b"chunked" in headers.get(b"transfer-encoding", b"")
         length = b"0" if self._chunked else headers.get(b"content-length")
-        self._left = None if length is None else int(length)
-        self._keeps = version == b"HTTP/1.1" and headers.get(b"connection") != b"close"
+        self._remaining = None if length is None else int(length)
+        self._keep_alive = version == b"HTTP/1.1" and headers.get(b"connection") != b"close"
         return int(status)
 
-    async def _piece(self) -> bytes:
-        """Some more of the body; nothing at its end."""
-        if self._left is None:
+    async def _read_chunk(self) -> bytes:
+        """The next part of the body; empty at its end."""
+        if self._remaining is None:
             return await self._reader.read(1 << 16)
-        if self._chunked and self._left == 0:
+        if self._chunked and self._remaining == 0:
             size = (await self._reader.readuntil()).strip() or await self._reader.readuntil()
-            self._left = int(size.partition(b";")[0], 16)
-            if self._left == 0 and (await self._reader.readuntil()).strip():
-                self._keeps = False  # Trailers follow.
-        if self._left < 0:
+            self._remaining = int(size.partition(b";")[0], 16)
+            if self._remaining == 0 and (await self._reader.readuntil()).strip():
+                self._keep_alive = False  # Trailers follow.
+        if self._remaining < 0:
             raise ValueError
-        if self._left == 0:
-            self.reusable = self._keeps
+        if self._remaining == 0:
+            self.reusable = self._keep_alive
             return b""
-        piece = await self._reader.read(min(self._left, 1 << 16))
-        if not piece:
+        chunk = await self._reader.read(min(self._remaining, 1 << 16))
+        if not chunk:
             raise EOFError
-        self._left -= len(piece)
-        return piece
+        self._remaining -= len(chunk)
+        return chunk
 
-    async def _body(self) -> bytes:
+    async def _read_body(self) -> bytes:
         body = bytearray()
-        while piece := await self._piece():
-            body += piece
-            if len(body) > LONGEST_BODY:
+        while chunk := await self._read_chunk():
+            body += chunk
+            if len(body) > MAX_BODY_LEN:
                 raise ValueError
         return bytes(body)
 
     @contextlib.contextmanager
-    def _explained(self) -> Iterator[None]:
+    def _translate_errors(self) -> Iterator[None]:
         try:
             yield
         except ssl.SSLError as error:
-            raise _tls_failure(self._port, error) from None
+            raise _tls_error(self._port, error) from None
         except ConnectionRefusedError:
-            raise Unavailable(f"nothing listens at {self._port}") from None
+            raise Unavailable(f"{self._port} refused the connection") from None
         except OSError as error:
             raise Unavailable(f"{self._port}: {str(error) or 'the connection broke'}") from None
         except EOFError:
             raise Unavailable(f"{self._port} closed the connection") from None
         except (ValueError, asyncio.LimitOverrunError):
-            raise Unavailable(f"the answer of {self._port} is not HTTP, or is too long") from None
+            raise Unavailable(f"the response of {self._port} is not HTTP, or is too long") from None
 
 
-async def _connected(family: int, address: Any) -> socket.socket:
-    plain = new_socket(family)
+async def _connect(family: int, address: Any) -> socket.socket:
+    sock = new_socket(family)
     try:
-        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        await asyncio.get_running_loop().sock_connect(plain, address)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        await asyncio.get_running_loop().sock_connect(sock, address)
     except BaseException:
-        # The loop forgets the socket's number in its next turn; until then no other may get it.
-        asyncio.get_running_loop().call_soon(plain.close)
+        # The loop unregisters the descriptor in its next iteration; do not free it before that.
+        asyncio.get_running_loop().call_soon(sock.close)
         raise
-    return plain
+    return sock
 
 
-def parsed(text: bytes, port: object) -> dict[str, Any]:
+def parse_json(text: bytes, port: object) -> dict[str, Any]:
     """The JSON object that a port sent."""
     with contextlib.suppress(ValueError, RecursionError):
         if isinstance(found := json.loads(text), dict):
             return found
-    raise Unavailable(f"the answer of {port} is no JSON object: is this an HTTP port of Tenure?")
+    raise Unavailable(f"the response of {port} is not a JSON object: is it a Tenure HTTP port?")
 
 
-def _refusal(port: HttpPort, status: int, body: bytes) -> Refused:
-    passing = status >= 500 or status in (408, 429)
+def _parse_error(port: HttpPort, status: int, body: bytes) -> Refused:
+    transient = status >= 500 or status in (408, 429)
     try:
-        problem = parsed(body, port)
-        words = f"{port}: {problem['title']}: {problem['detail']}; {problem['next']}"
+        problem = parse_json(body, port)
+        message = f"{port}: {problem['title']}: {problem['detail']}; {problem['next']}"
         code = str(problem["code"])
     except (Unavailable, KeyError):
-        words = f"{port} answers {status}, not in Tenure's words; check the URL and any proxy"
-        return Refused(words, "other", passing, status)
+        message = f"{port} returned {status} without a Tenure error; check the URL and any proxy"
+        return Refused(message, "other", transient, status)
     if status == 401:
-        words += " (this package reads the token from the file that TENURE_HTTP_TOKEN_FILE names)"
-    # 501 is a store's word that it will never do this.
-    retryable = problem.get("retryable") is True or (passing and status != 501)
-    return Refused(words, code, retryable, status)
+        message += " (this package reads the token from the file that TENURE_HTTP_TOKEN_FILE names)"
+    # 501 means that the store never supports this request.
+    retryable = problem.get("retryable") is True or (transient and status != 501)
+    return Refused(message, code, retryable, status)
 
 
-def _tls_failure(port: HttpPort, error: ssl.SSLError) -> Error:
+def _tls_error(port: HttpPort, error: ssl.SSLError) -> Error:
     reason = getattr(error, "reason", None) or ""
     if isinstance(error, ssl.SSLCertVerificationError):
         return Error(
@@ -302,7 +302,7 @@ def _tls_failure(port: HttpPort, error: ssl.SSLError) -> Error:
         )
     if "ALERT" in reason and any(word in reason for word in ("CERTIFICATE", "_CA", "DECRYPT")):
         return Error(
-            f"{port} refuses this client's certificate ({reason}); name one of the port's CA in "
+            f"{port} rejects the client certificate ({reason}); set one signed by the port's CA in "
             "TENURE_HTTP_CERT and TENURE_HTTP_KEY"
         )
     if reason == "WRONG_VERSION_NUMBER":

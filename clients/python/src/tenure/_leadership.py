@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from ._bell import Bell, clock
+from ._notify import Notifier, clock
 
 
 class Leadership:
@@ -18,7 +18,7 @@ class Leadership:
         self._deadline, self._stop_time = deadline, stop_time
         self._pid = os.getpid()
         self._told = self._over = False
-        self._bell = Bell()
+        self._notifier = Notifier()
 
     def __repr__(self) -> str:
         return f"<tenure.Leadership token={self.token} remaining={self.remaining():.3f}>"
@@ -41,12 +41,12 @@ class Leadership:
 
     def sleep(self, seconds: float | None = None) -> bool:
         """Blocks for `seconds`, or until the body should stop. Returns `check()`."""
-        return not self._bell.wait(lambda: not self.check(), seconds)
+        return not self._notifier.wait(lambda: not self.check(), seconds)
 
     def _tell(self) -> None:
         self._told = True
         if self._pid == os.getpid():
-            self._bell.ring()
+            self._notifier.notify()
 
     def _end(self) -> None:
         self._over = True

@@ -15,11 +15,11 @@ import tempfile
 import threading
 
 from ._credentials import Credentials
-from ._engine import log
 from ._errors import Error
+from ._io_thread import log
 from ._ports import File, Ports, _port, defaults
 
-START_SECONDS = 60
+START_TIMEOUT = 60
 
 
 class LocalNode(Ports):
@@ -49,9 +49,9 @@ class LocalNode(Ports):
         self._thread.start()
         atexit.register(self.close)
         try:
-            if not concurrent.futures.wait([started], START_SECONDS).done:
+            if not concurrent.futures.wait([started], START_TIMEOUT).done:
                 raise Error(
-                    f"{program} opened no port in {START_SECONDS} s; is it Tenure's program?"
+                    f"{program} opened no port in {START_TIMEOUT} s; is it Tenure's program?"
                 )
             self.url = started.result()
         except BaseException:

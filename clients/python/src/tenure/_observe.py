@@ -1,4 +1,4 @@
-"""Who leads, and what happens to an election."""
+"""Reading an election without contending: its leader and its events."""
 
 from __future__ import annotations
 
@@ -8,19 +8,19 @@ from collections.abc import AsyncGenerator, Generator
 from dataclasses import dataclass
 from typing import Any
 
-from ._engine import call, limit, submit
-from ._errors import Error, Refused, Unavailable, passes
-from ._http import parsed
-from ._ports import At, Port, Ports, Route, Stream, election_path, find
+from ._errors import Error, Refused, Unavailable, is_retryable
+from ._http import parse_json
+from ._io_thread import call, submit, timeout_after
+from ._ports import At, Port, Ports, PortSelector, Stream, election_path, resolve_ports
 
-# A port waits 5 s for its quorum, and gives a sign of life every 15 s.
-ANSWER_SECONDS = 7.0
-SILENT_SECONDS = 30.0
+# A port waits 5 s for its quorum, and sends a keepalive every 15 s.
+RESPONSE_TIMEOUT = 7.0
+STREAM_IDLE_TIMEOUT = 30.0
 
 
 @dataclass(frozen=True)
 class Leader:
-    """Who led when the store was asked. Only `Leadership.check` allows to act."""
+    """The leader at the time of the request. Only `Leadership.check` permits acting as one."""
 
     id: str
     token: int
@@ -29,20 +29,20 @@ class Leader:
 
 def leader(election: str, *, at: At = None) -> Leader | None:
     """Who leads now; None if nobody does. Raises `Unavailable` if no port knows."""
-    return call(_leader(election, find(at)))
+    return call(_leader(election, resolve_ports(at)))
 
 
 async def aleader(election: str, *, at: At = None) -> Leader | None:
     """`leader` for asyncio."""
-    return await asyncio.wrap_future(submit(_leader(election, find(at))))
+    return await asyncio.wrap_future(submit(_leader(election, resolve_ports(at))))
 
 
 def observe(election: str, *, at: At = None) -> Generator[dict[str, Any], None, None]:
-    """What happens to an election, beginning with how it stands. Goes on over broken connections.
+    """The events of an election, beginning with its current state. Reconnects as needed.
 
-    While no port answers, the last event has the `view` "unknown".
+    While no port responds, the last event has the `view` "unknown".
     """
-    observer = _Observer(election, find(at))
+    observer = _Observer(election, resolve_ports(at))
     try:
         while True:
             yield call(observer.next())
@@ -52,7 +52,7 @@ def observe(election: str, *, at: At = None) -> Generator[dict[str, Any], None, 
 
 async def aobserve(election: str, *, at: At = None) -> AsyncGenerator[dict[str, Any], None]:
     """`observe` for asyncio."""
-    observer = _Observer(election, find(at))
+    observer = _Observer(election, resolve_ports(at))
     try:
         while True:
             yield await asyncio.wrap_future(submit(observer.next()))
@@ -64,36 +64,38 @@ async def _leader(election: str, ports: Ports) -> Leader | None:
     failures = []
     for port in ports._ports:
         try:
-            return await _ask_for_leader(port, election)
+            return await _get_leader(port, election)
         except Error as error:
             if isinstance(error, Refused) and error.code == "no_election":
                 return None
-            if not passes(error):
+            if not is_retryable(error):
                 raise
             failures.append(str(error))
     raise Unavailable(f"it is not known who leads {election}: {'; '.join(failures)}")
 
 
-async def _ask_for_leader(port: Port, election: str) -> Leader | None:
-    # Not on a shared connection, where checks would have to wait for the quorum's answer.
-    with contextlib.closing(port.connection()) as stream, limit(ANSWER_SECONDS, port):
+async def _get_leader(port: Port, election: str) -> Leader | None:
+    # Not on a pooled connection, where checks would queue behind the quorum read.
+    with contextlib.closing(port.connection()) as stream, timeout_after(RESPONSE_TIMEOUT, port):
         await stream.request("GET", f"{election_path(election)}?confirm=1")
-        answer = await stream.json()
-    if answer.get("view") != "unknown":
+        response = await stream.json()
+    if response.get("view") != "unknown":
         with contextlib.suppress(KeyError, TypeError):
-            found = answer["leader"]
+            found = response["leader"]
             return None if found is None else Leader(found["id"], found["token"], found["value"])
-    raise Unavailable(f"{port} does not know")
+    raise Unavailable(f"{port} does not know the leader")
 
 
 class _Observer:
-    """Reads only when it is asked to, so nothing piles up for a slow reader."""
+    """Reads on demand, so nothing is buffered for a slow consumer."""
 
     def __init__(self, election: str, ports: Ports) -> None:
-        self._election, self._route = election, Route(ports)
+        self._election = election
+        self._selector = PortSelector(ports)
         self._stream: Stream | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._last, self._knows = "", False
+        self._last_id = ""
+        self._in_sync = False
 
     def close(self) -> None:
         if self._loop and self._stream:
@@ -101,41 +103,44 @@ class _Observer:
 
     async def next(self) -> dict[str, Any]:
         if self._loop is not asyncio.get_running_loop():  # The first call, or a child's first.
-            self._loop, self._stream = asyncio.get_running_loop(), None
+            self._loop = asyncio.get_running_loop()
+            self._stream = None
         while True:
             try:
-                event = await self._read(self._route.port)
-                self._knows = True
+                event = await self._read(self._selector.port)
+                self._in_sync = True
                 return event
             except Error as error:
                 if self._stream:
                     self._stream.close()
                 self._stream = None
-                if not passes(error):
+                if not is_retryable(error):
                     raise
-                await self._route.fails(error)
-            if self._knows and self._route.exhausted:
-                # Without the last id, the next port begins with how the election stands.
-                self._last, self._knows = "", False
+                await self._selector.failed(error)
+            if self._in_sync and self._selector.exhausted:
+                # Without the last id, the next port begins with the current state.
+                self._last_id = ""
+                self._in_sync = False
                 unknown = {"event": "unknown", "view": "unknown", "leader": None}
                 return {"election": self._election, **unknown}
 
     async def _read(self, port: Port) -> dict[str, Any]:
         if self._stream is None:
             self._stream = port.connection()
-            with limit(ANSWER_SECONDS, port):
+            with timeout_after(RESPONSE_TIMEOUT, port):
                 path = f"{election_path(self._election)}/events"
-                await self._stream.request("GET", path, self._last)
-            self._route.works()
-        number, data = self._last, b""
+                await self._stream.request("GET", path, self._last_id)
+            self._selector.succeeded()
+        event_id = self._last_id
+        data = b""
         while True:
-            with limit(SILENT_SECONDS, port):
+            with timeout_after(STREAM_IDLE_TIMEOUT, port):
                 name, _, value = (line := await self._stream.line()).partition(b":")
             if name == b"id":
-                number = "".join(filter(str.isprintable, value.decode("ascii", "ignore").strip()))
+                event_id = "".join(filter(str.isprintable, value.decode("ascii", "ignore").strip()))
             elif name == b"data":
                 data = value
-            elif not line:  # An event ends with an empty line. What was cut off comes again.
-                self._last = number
+            elif not line:  # An event ends with an empty line. A truncated one is sent again.
+                self._last_id = event_id
                 if data:
-                    return parsed(data, port)
+                    return parse_json(data, port)

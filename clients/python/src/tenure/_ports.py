@@ -1,4 +1,4 @@
-"""Where elections are: the list of ports, and the order in which they are tried."""
+"""The list of ports, and the order in which they are tried."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ from typing import Any, Protocol, Union
 from urllib.parse import quote, urlsplit
 
 from ._credentials import Credentials
-from ._engine import log
 from ._errors import Error, Refused, Unavailable
 from ._http import HttpPort
+from ._io_thread import log
 
 File = Union[str, "os.PathLike[str]", None]
-USUAL_PORT = "127.0.0.1:7480"
+DEFAULT_ADDRESS = "127.0.0.1:7480"
 
 
 class Stream(Protocol):
-    """A request with a connection of its own."""
+    """A request on a dedicated connection."""
 
     async def request(self, method: str, path: str, last_event: str = "") -> None: ...
     async def json(self) -> dict[str, Any]: ...
@@ -29,16 +29,16 @@ class Stream(Protocol):
 
 
 class Port(Protocol):
-    """What the test double replaces."""
+    """Implemented by `HttpPort` and by the test double."""
 
     def connection(self) -> Stream: ...
-    async def ask(self, method: str, path: str) -> dict[str, Any]: ...
+    async def call(self, method: str, path: str) -> dict[str, Any]: ...
 
 
 class Ports:
-    """HTTP ports of one cluster, and what they want to be shown.
+    """The HTTP ports of one cluster, and the credentials for them.
 
-    What is not given comes from TENURE_HTTP, TENURE_HTTP_TOKEN_FILE, TENURE_HTTP_CA,
+    Omitted arguments come from TENURE_HTTP, TENURE_HTTP_TOKEN_FILE, TENURE_HTTP_CA,
     TENURE_HTTP_CERT and TENURE_HTTP_KEY.
     """
 
@@ -59,7 +59,7 @@ class Ports:
         files = file(token_file, "TOKEN_FILE"), file(ca, "CA"), file(cert, "CERT"), file(key, "KEY")
         credentials = Credentials(token, *files)
         if urls is None:
-            urls = os.environ.get("TENURE_HTTP", "").strip() or USUAL_PORT
+            urls = os.environ.get("TENURE_HTTP", "").strip() or DEFAULT_ADDRESS
         ports = [_port(url, credentials) for url in _split(urls)]
         try:
             credentials.bearer()
@@ -78,7 +78,7 @@ At = Union[str, Sequence[str], Ports, None]
 defaults: list[Ports] = []
 
 
-def find(at: At) -> Ports:
+def resolve_ports(at: At) -> Ports:
     if isinstance(at, Ports):
         return at
     return defaults[-1] if at is None and defaults else Ports(at)
@@ -88,29 +88,30 @@ def _split(urls: str | Sequence[str]) -> list[str]:
     text = urls if isinstance(urls, str) else " ".join(urls)
     if "@" in text:
         raise Error(
-            "a URL of a port has user:password@ in it, which would show in logs; "
+            "a port URL contains user:password@, which would appear in logs; "
             "put the token into a file and name that in TENURE_HTTP_TOKEN_FILE"
         )
     found = text.replace(",", " ").split()
     if not found:
-        raise Error(f"the list of ports is empty; name one, such as {USUAL_PORT}")
+        raise Error(f"the list of ports is empty; name one, such as {DEFAULT_ADDRESS}")
     return found
 
 
 def _port(url: str, credentials: Credentials) -> HttpPort:
-    example = f"name the --http address of a node or of `tenure agent`, such as {USUAL_PORT}"
+    example = f"name the --http address of a node or of `tenure agent`, such as {DEFAULT_ADDRESS}"
     if re.search("[?#]", url):
-        raise Error(f"a URL of a port has ? or # in it; {example}")
+        raise Error(f"a port URL contains ? or #; {example}")
     try:
         parts = urlsplit(url if "://" in url else f"http://{url}")
         if parts.scheme not in ("http", "https"):
-            raise Error(f"{parts.scheme}:// names a store, which speaks no HTTP; {example}")
-        secure, host = parts.scheme == "https", (parts.hostname or "").encode("idna").decode()
+            raise Error(f"{parts.scheme}:// names a store, not an HTTP port; {example}")
+        secure = parts.scheme == "https"
+        host = (parts.hostname or "").encode("idna").decode()
         number = parts.port or (443 if secure else 80)
         if not host:
             raise ValueError("it has no host")
     except ValueError as error:
-        raise Error(f"{url} is no URL: {error}; {example}") from None
+        raise Error(f"{url} is not a valid URL: {error}; {example}") from None
     return HttpPort(secure, host, number, quote(parts.path.rstrip("/"), "/%"), credentials)
 
 
@@ -118,15 +119,16 @@ def election_path(election: str) -> str:
     return f"/v1/elections/{quote(election, safe='')}"
 
 
-# What was logged and is not mended yet: a hundred campaigns say it once.
-_complaints: set[tuple[int, str]] = set()
+# Ongoing outages that were logged, so that a hundred campaigns log an outage only once.
+_logged_outages: set[tuple[int, str]] = set()
 
 
-class Route:
-    """Goes round the ports."""
+class PortSelector:
+    """Tries the ports in round-robin order, and logs outages."""
 
     def __init__(self, ports: Ports) -> None:
-        self._ports, self._index, self._failures = ports._ports, 0, 0
+        self._ports = ports._ports
+        self._index = self._failures = 0
         self._name = ", ".join(map(str, self._ports))
         self._refusal = ""
 
@@ -135,37 +137,38 @@ class Route:
         return self._ports[self._index]
 
     @property
-    def has_others(self) -> bool:
+    def has_alternatives(self) -> bool:
         return len(self._ports) > 1
 
     @property
     def exhausted(self) -> bool:
-        """Whether each port has failed since one worked. The first failure may only be the end of
-        a connection, so it does not count."""
+        """Whether every port has failed since the last success. The first failure may only be a
+        closed connection, so it does not count."""
         return self._failures > len(self._ports)
 
     def rewind(self) -> None:
-        """The first port is the one on this host, if any is."""
+        """Returns to the first port, which should be the one on this host."""
         self._index = 0
 
-    def works(self) -> None:
-        self._failures, self._refusal = 0, ""
-        if (os.getpid(), self._name) in _complaints:
-            _complaints.remove((os.getpid(), self._name))
-            log.warning("Tenure answers again, at %s", self.port)
+    def succeeded(self) -> None:
+        self._failures = 0
+        self._refusal = ""
+        if (os.getpid(), self._name) in _logged_outages:
+            _logged_outages.remove((os.getpid(), self._name))
+            log.warning("Tenure is reachable again at %s", self.port)
 
-    async def fails(self, error: Error) -> None:
-        """Turns to the next port, with a pause after each round."""
+    async def failed(self, error: Error) -> None:
+        """Moves to the next port, with a random delay after each round."""
         self._failures += 1
         self._index = (self._index + 1) % len(self._ports)
         if isinstance(error, Refused) and not error.retryable:
             if self._refusal != error.code:
                 self._refusal = error.code
-                log.warning("%s. Trying again", error)
-        elif self.exhausted and (os.getpid(), self._name) not in _complaints:
-            _complaints.add((os.getpid(), self._name))
+                log.warning("%s. Retrying", error)
+        elif self.exhausted and (os.getpid(), self._name) not in _logged_outages:
+            _logged_outages.add((os.getpid(), self._name))
             log.warning(
-                "no port of Tenure answers: %s. Trying on; start `tenure node --http ADDRESS` or "
+                "no Tenure port is reachable: %s. Retrying; start `tenure node --http ADDRESS` or "
                 "`tenure agent`, or correct TENURE_HTTP",
                 error,
             )

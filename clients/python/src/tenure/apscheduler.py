@@ -18,11 +18,11 @@ from apscheduler.schedulers import asyncio as on_loop
 from apscheduler.schedulers import background, base, blocking
 from apscheduler.util import iscoroutinefunction_partial
 
-from ._bell import Bell
 from ._campaign import Campaign
-from ._engine import log
 from ._errors import Error
+from ._io_thread import log
 from ._leadership import Leadership
+from ._notify import Notifier
 
 __all__ = ["AsyncIOScheduler", "BackgroundScheduler", "BlockingScheduler", "leadership"]
 
@@ -43,7 +43,7 @@ class _Shift:
         self.leadership = leadership
         self.since = datetime.now(timezone.utc)
         self.running: set[object] = set()
-        self.bell = Bell()
+        self.notifier = Notifier()
 
     @contextlib.contextmanager
     def admit(self, job: object) -> Iterator[None]:
@@ -57,7 +57,7 @@ class _Shift:
         finally:
             _current.reset(former)
             self.running.discard(job)
-            self.bell.ring()
+            self.notifier.notify()
 
 
 class _Job:
@@ -128,7 +128,7 @@ class _Scheduler(base.BaseScheduler):  # type: ignore[misc]
     def _lead(self, leadership: Leadership) -> Any:
         shift = self._begin(leadership)
         leadership.sleep()
-        shift.bell.wait(lambda: not shift.running)
+        shift.notifier.wait(lambda: not shift.running)
 
     def _begin(self, leadership: Leadership) -> _Shift:
         shift = self._shift = _Shift(leadership)
@@ -193,4 +193,4 @@ class AsyncIOScheduler(_Scheduler, on_loop.AsyncIOScheduler):  # type: ignore[mi
                     job.cancel()
             while shift.running:
                 with contextlib.suppress(asyncio.CancelledError):
-                    await shift.bell.until(lambda: not shift.running)
+                    await shift.notifier.wait_async(lambda: not shift.running)

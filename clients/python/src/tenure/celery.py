@@ -9,12 +9,11 @@ from typing import Any
 from celery import beat, schedules
 from celery.utils.imports import load_extension_class_names, symbol_by_name
 
-from ._bell import clock
 from ._campaign import Campaign
-from ._engine import log
+from ._io_thread import log
 from ._leadership import Leadership
-from ._ports import find
-from ._run import Run
+from ._notify import clock
+from ._runner import Runner
 
 __all__ = ["Scheduler"]
 
@@ -39,7 +38,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         self._kind, self._options = symbol_by_name(name, aliases=aliases), options
         election = app.conf.get("tenure_election") or f"beat-{app.main}"
         self._campaign = Campaign(election, **(app.conf.get("tenure_options") or {}))
-        self._run: Run | None = None
+        self._run: Runner | None = None
         self._leadership: Leadership | None = None
         self._inner: Any = None
         self._token: int | None = None
@@ -48,7 +47,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
 
     @property
     def info(self) -> str:
-        return f"    . leads {self._campaign._terms.election} for {self._kind.__name__}"
+        return f"    . leads {self._campaign._config.election} for {self._kind.__name__}"
 
     def tick(self) -> float:
         try:
@@ -70,13 +69,13 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
             self._close_inner()
         finally:
             self._run.leave()
-            self._run.bell.wait(self._run.has_ended)
+            self._run.notifier.wait(self._run.has_ended)
 
     def _wait(self) -> None:
         if self._run is None:
-            self._run = Run(self._campaign._terms, find(self._campaign._at))
+            self._run = Runner(self._campaign._config, resolve_ports(self._campaign._at))
             self._run.begin()
-        self._run.bell.wait(self._run.has_news, LONGEST_TICK)
+        self._run.notifier.wait(self._run.has_news, LONGEST_TICK)
         self._leadership = self._run.take()
 
     def _work(self, leadership: Leadership) -> None:

@@ -1,4 +1,4 @@
-"""Elections inside this process, for tests and for systems on which no node runs.
+"""In-process elections, for tests and for systems that cannot run a node.
 
 Only the port is replaced: campaigns and observers run the code that they run in production.
 """
@@ -13,9 +13,9 @@ from dataclasses import dataclass, field
 from typing import Any, Callable
 from urllib.parse import parse_qsl, unquote
 
-from ._bell import clock
-from ._engine import call
 from ._errors import Error, Refused, Unavailable
+from ._io_thread import call
+from ._notify import clock
 from ._ports import Ports, defaults
 
 __all__ = ["Store"]
@@ -24,11 +24,11 @@ __all__ = ["Store"]
 class Store(Ports):
     """Pass it as `at`. In its `with` block, campaigns without `at` use it.
 
-    It elects among the campaigns of this process only; give each an `id` of its own.
+    It elects among the campaigns of this process only; give each a unique `id`.
     """
 
     def __init__(self) -> None:
-        self._memory = _Memory()
+        self._memory = _MemoryPort()
         self._ports = [self._memory]
 
     def __enter__(self) -> Store:
@@ -40,33 +40,33 @@ class Store(Ports):
 
     def hand_over(self, election: str, to: str | None = None) -> None:
         """Asks the leader to stop, as `tenure transfer` does. Does not wait for it."""
-        self._do(lambda: self._memory.election(election).hand_over(to))
+        self._apply(lambda: self._memory.election(election).hand_over(to))
 
     def revoke(self, election: str) -> None:
         """Ends the tenure. As after `tenure evict`, the next begins when its body has returned or
         its lease is over."""
-        self._do(lambda: self._memory.election(election).revoke())
+        self._apply(lambda: self._memory.election(election).revoke())
 
     @contextlib.contextmanager
     def outage(self) -> Iterator[None]:
         """Breaks all connections, and refuses new ones until the block ends."""
-        self._do(self._memory.cut)
+        self._apply(self._memory.disconnect_all)
         try:
             yield
         finally:
             self._memory.is_down = False
 
-    def _do(self, change: Callable[[], None]) -> None:
-        async def on_engine() -> None:
+    def _apply(self, change: Callable[[], None]) -> None:
+        async def on_io_thread() -> None:
             change()
 
-        call(on_engine())
+        call(on_io_thread())
 
 
 class _Stream:
-    """A connection to the memory: a candidate's, an observer's, or for one question."""
+    """An in-memory connection: of a candidate, of an observer, or for one request."""
 
-    def __init__(self, memory: _Memory) -> None:
+    def __init__(self, memory: _MemoryPort) -> None:
         self.id = ""
         self.query: dict[str, str] = {}
         self._memory = memory
@@ -77,10 +77,10 @@ class _Stream:
     def ttl(self) -> float:
         return int(self.query["ttl_ms"]) / 1000
 
-    def say(self, event: str, **fields: object) -> None:
+    def send(self, event: str, **fields: object) -> None:
         self._lines.put_nowait(json.dumps({"event": event, **fields}))
 
-    def show(self, event: dict[str, Any]) -> None:
+    def send_event(self, event: dict[str, Any]) -> None:
         self._lines.put_nowait(f"data: {json.dumps(event)}")
         self._lines.put_nowait("")
 
@@ -92,7 +92,7 @@ class _Stream:
             election.enter(self)
         elif rest == ["events"]:
             election.observers.append(self)
-            self.show(election.view("now"))
+            self.send_event(election.view("now"))
 
     async def json(self) -> dict[str, Any]:
         return self._election.view("now") if self._election else {}
@@ -114,10 +114,10 @@ class _Election:
     name: str
     leader: _Stream | None = None
     token: int = 0
-    # Until when the leader may believe. After `revoke` or a broken connection that grows no more.
-    told: float = 0.0
+    # The leader's deadline. It is no longer extended after `revoke` or a broken connection.
+    deadline: float = 0.0
     expiry: asyncio.TimerHandle | None = None
-    heir: str | None = None
+    successor: str | None = None
     slot: bytes | None = None
     waiting: list[_Stream] = field(default_factory=list)
     observers: list[_Stream] = field(default_factory=list)
@@ -132,7 +132,7 @@ class _Election:
         return {"event": event, "election": self.name, "view": view, "leader": leader}
 
     def candidate(self, name: str) -> _Stream | None:
-        return next((it for it in (self.leader, *self.waiting) if it and it.id == name), None)
+        return next((s for s in (self.leader, *self.waiting) if s and s.id == name), None)
 
     def enter(self, stream: _Stream) -> None:
         if self.candidate(stream.id):
@@ -145,14 +145,14 @@ class _Election:
             if self.slot is not None and self.slot >= slot.encode():
                 raise Refused("the slot is taken", "slot_taken")
             self.slot = slot.encode()
-        stream.say("contends", ttl_ms=int(stream.query["ttl_ms"]))
+        stream.send("contends", ttl_ms=int(stream.query["ttl_ms"]))
         self.waiting.append(stream)
         self._elect()
 
     def check(self, stream: _Stream) -> dict[str, Any]:
         if stream is not self.leader or self.expiry:
             return {"leads": False}
-        self.told = clock() + stream.ttl
+        self.deadline = clock() + stream.ttl
         return {"leads": True, "token": self.token, "valid_ms": int(stream.ttl * 1000)}
 
     def release(self, stream: _Stream, token: str | None) -> None:
@@ -167,58 +167,60 @@ class _Election:
             if stream in streams:
                 streams.remove(stream)
         if stream is self.leader:
-            self._run_out()
+            self._schedule_expiry()
 
     def hand_over(self, to: str | None) -> None:
         leader = self._leader()
         if to is not None and self.candidate(to) not in self.waiting:
             raise Error(f"{to} does not wait for {self.name}; start its campaign first")
-        self.heir = to
-        leader.say("hand_over", token=self.token)
+        self.successor = to
+        leader.send("hand_over", token=self.token)
 
     def revoke(self) -> None:
-        self._leader().say("lost", token=self.token, reason="evicted")
-        self._run_out()
+        self._leader().send("lost", token=self.token, reason="evicted")
+        self._schedule_expiry()
 
     def _leader(self) -> _Stream:
         if self.leader is None:
             raise Error(f"nobody leads {self.name}; wait until a body has started")
         return self.leader
 
-    def _run_out(self) -> None:
+    def _schedule_expiry(self) -> None:
         if not self.expiry:
-            left = self.told - clock()
+            left = self.deadline - clock()
             self.expiry = asyncio.get_running_loop().call_later(left, self._vacate, "expired")
 
     def _vacate(self, event: str) -> None:
         if self.expiry:
             self.expiry.cancel()
         self.leader = self.expiry = None
-        self._show(event)
+        self._broadcast(event)
         self._elect()
 
     def _elect(self) -> None:
-        def standing(it: _Stream) -> tuple[bool, int, int]:
+        def precedence(stream: _Stream) -> tuple[bool, int, int]:
             return (
-                it.id == self.heir,
-                int(it.query.get("priority", 0)),
-                int(it.query.get("rank", 0)),
+                stream.id == self.successor,
+                int(stream.query.get("priority", 0)),
+                int(stream.query.get("rank", 0)),
             )
 
         if self.waiting and not self.leader:
-            self.leader = max(self.waiting, key=standing)
+            self.leader = max(self.waiting, key=precedence)
             self.waiting.remove(self.leader)
-            self.token, self.told, self.heir = self.token + 1, 0.0, None
-            self.leader.say("elected", token=self.token)
-            self._show("elected")
+            self.token += 1
+            self.deadline = 0.0
+            self.successor = None
+            self.leader.send("elected", token=self.token)
+            self._broadcast("elected")
 
-    def _show(self, event: str) -> None:
+    def _broadcast(self, event: str) -> None:
         for observer in self.observers:
-            observer.show(self.view(event))
+            observer.send_event(self.view(event))
 
 
-class _Memory:
-    """Stands in for a port. It is used on the engine only, so it needs no lock."""
+class _MemoryPort:
+    """An in-memory port. Only the I/O thread uses it, so it needs no lock."""
 
     def __init__(self) -> None:
         self.is_down = False
@@ -233,22 +235,22 @@ class _Memory:
     def find(self, target: str) -> tuple[_Election, list[str], dict[str, str]]:
         """The election of a request, the rest of its path, and its parameters."""
         if self.is_down:
-            raise Unavailable(f"{self} plays an outage")
+            raise Unavailable(f"{self} simulates an outage")
         path, _, query = target.partition("?")
         name, *rest = map(unquote, path.split("/")[3:])
         return self.election(name), rest, dict(parse_qsl(query, keep_blank_values=True))
 
-    def cut(self) -> None:
+    def disconnect_all(self) -> None:
         self.is_down = True
-        for it in self._elections.values():
-            for stream in (*it.waiting, *it.observers, it.leader):
+        for election in self._elections.values():
+            for stream in (*election.waiting, *election.observers, election.leader):
                 if stream:
                     stream.close()
 
     def connection(self) -> _Stream:
         return _Stream(self)
 
-    async def ask(self, method: str, path: str) -> dict[str, Any]:
+    async def call(self, method: str, path: str) -> dict[str, Any]:
         if path == "/v1":
             return {"can": ["wait_ms", "slot"]}
         election, rest, query = self.find(path)

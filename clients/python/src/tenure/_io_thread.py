@@ -1,6 +1,6 @@
-"""The one thread of a process that talks to ports, for threads and asyncio alike.
+"""The I/O thread: one per process, which sends all requests to ports.
 
-Its event loop is its own, so an application that blocks its loop does not hold up checks.
+It has its own event loop, so an application that blocks its loop does not delay checks.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ log = logging.getLogger("tenure")
 
 # Held across a fork, so that the child knows every socket that it inherits.
 _lock = threading.RLock()
-# Those of ancestors stay, unused: to finalise their tasks would run a parent's code in its child.
+# Inherited loops stay referenced: finalising their tasks would run the parent's code in the child.
 _loops: list[tuple[int, asyncio.AbstractEventLoop]] = []
 _sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
 # An event loop holds its tasks only weakly.
@@ -52,7 +52,7 @@ def _loop() -> asyncio.AbstractEventLoop:
 
 
 def submit(work: Coroutine[Any, Any, T]) -> concurrent.futures.Future[T]:
-    """Runs a coroutine on this process's engine, outside the caller's context variables."""
+    """Runs a coroutine on the I/O thread, outside the caller's context variables."""
     call = contextvars.Context().run(asyncio.run_coroutine_threadsafe, work, _loop())
     _calls.add(call)
     call.add_done_callback(_calls.discard)
@@ -60,7 +60,7 @@ def submit(work: Coroutine[Any, Any, T]) -> concurrent.futures.Future[T]:
 
 
 def call(work: Coroutine[Any, Any, T]) -> T:
-    """Runs a coroutine on the engine and waits for it."""
+    """Runs a coroutine on the I/O thread and waits for its result."""
     result = submit(work)
     try:
         return result.result()
@@ -69,40 +69,42 @@ def call(work: Coroutine[Any, Any, T]) -> T:
 
 
 def new_socket(family: int) -> socket.socket:
-    """A socket that no child keeps: a port takes it as a sign of this very process."""
+    """A socket that is closed in forked children: ports identify a process by its connection."""
     with _lock:
-        made = socket.socket(family)
-        _sockets.add(made)
-    made.setblocking(False)
-    return made
+        sock = socket.socket(family)
+        _sockets.add(sock)
+    sock.setblocking(False)
+    return sock
 
 
-def _enter_child() -> None:
+def _after_fork_in_child() -> None:
     for inherited in list(_sockets):
-        inherited.close()  # This copy only: nothing is sent.
+        inherited.close()  # Closes only this descriptor; the connection stays open.
     _lock.release()
 
 
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(
-        before=_lock.acquire, after_in_parent=_lock.release, after_in_child=_enter_child
+        before=_lock.acquire, after_in_parent=_lock.release, after_in_child=_after_fork_in_child
     )
 
 
-class Silence(Unavailable):
-    """A port did not answer in time."""
+class RequestTimeout(Unavailable):
+    """A port did not respond in time."""
 
 
 @contextlib.contextmanager
-def limit(seconds: float, port: object) -> Iterator[None]:
-    """Gives up what the task awaits in this block after `seconds`."""
-    loop, task, expired = asyncio.get_running_loop(), asyncio.current_task(), False
+def timeout_after(seconds: float, port: object) -> Iterator[None]:
+    """Cancels the block after `seconds` and raises `RequestTimeout`."""
+    loop = asyncio.get_running_loop()
+    task = asyncio.current_task()
+    expired = False
     timer: asyncio.TimerHandle
 
-    def expire(forgives: bool) -> None:
+    def expire(may_extend: bool) -> None:
         nonlocal timer, expired
-        if forgives and loop.time() - timer.when() > seconds / 10:
-            # This process stood still, not the port: the answer may be waiting to be read.
+        if may_extend and loop.time() - timer.when() > seconds / 10:
+            # This process was stalled, not the port: the response may already be buffered.
             timer = loop.call_later(seconds, expire, False)
         elif task:
             expired = True
@@ -113,16 +115,16 @@ def limit(seconds: float, port: object) -> Iterator[None]:
         yield
     except asyncio.CancelledError:
         if expired:
-            raise Silence(f"{port} gave no answer within {seconds:g} s") from None
+            raise RequestTimeout(f"{port} did not respond within {seconds:g} s") from None
         raise
     finally:
         timer.cancel()
 
 
-async def end(*tasks: asyncio.Future[Any]) -> None:
-    """Cancels tasks and waits for them; again and again, since `limit` may take one for its own."""
+async def cancel_all(*tasks: asyncio.Future[Any]) -> None:
+    """Cancels tasks until they are done: `timeout_after` may swallow a cancellation."""
     while running := [task for task in tasks if task.cancel()]:
         await asyncio.wait(running, timeout=0.01)
     for task in tasks:
         if not task.cancelled():
-            task.exception()  # Or asyncio would log it.
+            task.exception()  # Otherwise asyncio logs it as never retrieved.

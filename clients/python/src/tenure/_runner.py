@@ -1,7 +1,7 @@
 """One call of `lead`: when a body starts, when it is told to stop, and when to release.
 
 The engine offers a leadership; the caller's thread or task takes it, calls the body, and gives it
-back. Each field is written by one side, and read by the other after the bell.
+back. Each field is written by one side, and read by the other after the notifier.
 """
 
 from __future__ import annotations
@@ -11,12 +11,12 @@ import os
 import threading
 from typing import TYPE_CHECKING
 
-from ._bell import Bell, clock
-from ._candidacy import Candidacy, Terms
-from ._engine import log, submit
-from ._errors import Error, Refused, Unavailable, passes
+from ._candidacy import Candidacy, Config
+from ._errors import Error, Refused, Unavailable, is_retryable
+from ._io_thread import log, submit
 from ._leadership import Leadership
-from ._ports import Ports, Route
+from ._notify import Notifier, clock
+from ._ports import Ports, PortSelector
 
 if TYPE_CHECKING:
     from ._timer import KillTimer
@@ -25,12 +25,12 @@ NOT_ITS_TURN = ("not_elected", "slot_taken")
 KEPT_OUT = ("duplicate", "banned")
 
 
-class Run:
-    def __init__(self, terms: Terms, ports: Ports, timeout: float = float("inf")) -> None:
+class Runner:
+    def __init__(self, config: Config, ports: Ports, timeout: float = float("inf")) -> None:
         self.thread = threading.get_ident()
-        self.bell = Bell()
+        self.notifier = Notifier()
         self.stopped = False
-        self._terms, self._route, self._give_up = terms, Route(ports), clock() + timeout
+        self._config, self._selector, self._give_up = config, PortSelector(ports), clock() + timeout
         self._pid = os.getpid()
         self._offer: Leadership | None = None
         self._returned: Leadership | None = None
@@ -63,7 +63,7 @@ class Run:
         offer = self._offer
         if offer is None or offer is self._returned:
             return None
-        log.info("leads %s with token %d", self._terms.election, offer.token)
+        log.info("leads %s with token %d", self._config.election, offer.token)
         if self.stopped or not offer.check():
             self.give_back(offer)
             return None
@@ -92,13 +92,13 @@ class Run:
 
     def _ring(self) -> None:
         if not self.is_inherited():
-            self.bell.ring()
+            self.notifier.notify()
 
     # The engine's side.
 
     async def _contend(self) -> None:
         try:
-            if self._terms.kills:
+            if self._config.kills:
                 from ._timer import KillTimer  # Only those who ask for it load ctypes.
 
                 self._timer = KillTimer()
@@ -107,7 +107,7 @@ class Run:
             self._error = error
         finally:
             self._ended = True
-            self.bell.ring()
+            self.notifier.notify()
             if self._timer:
                 self._timer.close()
 
@@ -115,7 +115,7 @@ class Run:
         # Whether an answer was lost, so that the candidate in the way may be this one.
         unsure = False
         while not self.stopped:
-            candidacy = self._candidacy = Candidacy(self._terms, self._route, self._changed)
+            candidacy = self._candidacy = Candidacy(self._config, self._selector, self._changed)
             try:
                 await self._serve(candidacy)
                 failure = candidacy.failure
@@ -124,32 +124,34 @@ class Run:
             if self.stopped:
                 return
             if failure is None and candidacy.deadline:
-                self._route.rewind()
+                self._selector.rewind()
                 continue
-            failure = failure or Unavailable(f"{self._route.port} gave no tenure with time to act")
+            failure = failure or Unavailable(
+                f"{self._selector.port} gave no tenure with time to act"
+            )
             code = failure.code if isinstance(failure, Refused) else None
-            if code in NOT_ITS_TURN and unsure and self._terms.slot is not None:
+            if code in NOT_ITS_TURN and unsure and self._config.slot is not None:
                 raise Unavailable(
-                    f"it is not known whose slot {self._terms.slot} of {self._terms.election} is: "
+                    f"it is not known whose slot {self._config.slot} of {self._config.election} is: "
                     "an attempt whose answer was lost may have taken it; "
                     "see whether another process has done the work"
                 )
-            if not self._terms.waits and (
+            if not self._config.waits and (
                 code in NOT_ITS_TURN or (code in KEPT_OUT and not unsure)
             ):
-                self._route.works()
+                self._selector.succeeded()
                 return
-            if not isinstance(failure, Error) or not passes(failure):
+            if not isinstance(failure, Error) or not is_retryable(failure):
                 raise failure
             if clock() >= self._give_up:
                 raise Unavailable(
-                    f"it is not known whose turn it is in {self._terms.election}: {failure}; "
+                    f"it is not known whose turn it is in {self._config.election}: {failure}; "
                     "see that a port runs and that its store answers"
                 )
             unsure = unsure or candidacy.has_asked
-            pause = asyncio.ensure_future(self._route.fails(failure))
-            pause.add_done_callback(lambda _: self.bell.ring())
-            await self.bell.until(lambda: self.stopped or pause.done())  # noqa: B023
+            pause = asyncio.ensure_future(self._selector.failed(failure))
+            pause.add_done_callback(lambda _: self.notifier.notify())
+            await self.notifier.wait_async(lambda: self.stopped or pause.done())  # noqa: B023
             pause.cancel()
 
     async def _serve(self, candidacy: Candidacy) -> None:
@@ -162,13 +164,13 @@ class Run:
             return candidacy.deadline - clock() > candidacy.stop_time
 
         while True:
-            await self.bell.until(lambda: is_over() or has_time())
+            await self.notifier.wait_async(lambda: is_over() or has_time())
             if is_over() or candidacy.token is None:
                 return
             self._arm(candidacy)
             offer = Leadership(candidacy.token, candidacy.deadline, candidacy.stop_time)
             self._offer = offer
-            self.bell.ring()
+            self.notifier.notify()
             await self._watch(offer)
             if self._timer:
                 self._timer.set(0)
@@ -180,14 +182,14 @@ class Run:
         while not has_returned():
             # `check` tells the body when only the stop time is left.
             left = offer.remaining() - offer._stop_time if offer.check() else None
-            await self.bell.until(has_returned, left)
+            await self.notifier.wait_async(has_returned, left)
         offer._end()
 
     def _changed(self) -> None:
         """Passes on to a running body what the ports have said."""
         offer, candidacy = self._offer, self._candidacy
         if offer is None or offer is self._returned or candidacy is None or self.has_left:
-            self.bell.ring()
+            self.notifier.notify()
         elif candidacy.lost:
             offer._end()
         else:
