@@ -206,7 +206,7 @@ def test_a_local_node_ends_with_its_parent_and_not_before(stage: Stage) -> None:
     parent = stage.python("-c", STARTS_A_NODE_IN_A_THREAD, TENURE_JOIN=free_address())
     token = parent.says("led").token
     with pytest.raises(tenure.Error, match="did not start"):
-        tenure.local(stage.folder / "data")
+        tenure.local(http=parent.other.strip().removeprefix("http://"))
     parent.send(SIGKILL)
 
     def is_gone() -> bool:

@@ -3,8 +3,9 @@
 A body is told to stop before its lease ends, and leadership is released only after it has returned.
 """
 
+from . import testing
 from ._campaign import Attempt, Campaign
-from ._errors import Error, Refused, Unavailable
+from ._errors import Error, NotElected, Refused, Unavailable
 from ._leadership import Leadership
 from ._local import LocalNode
 from ._observe import Leader, aleader, aobserve, leader, observe
@@ -18,6 +19,7 @@ __all__ = [
     "Leader",
     "Leadership",
     "LocalNode",
+    "NotElected",
     "Ports",
     "Refused",
     "Unavailable",
@@ -27,6 +29,7 @@ __all__ = [
     "leader",
     "local",
     "observe",
+    "testing",
 ]
 
 campaign = Campaign

@@ -4,30 +4,35 @@ from __future__ import annotations
 
 import asyncio
 import atexit
+import contextlib
 import dataclasses
 import inspect
+import math
+import sys
 import threading
-from collections.abc import Awaitable, Coroutine, Iterator
+import weakref
+from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterator
 from typing import Any, Callable, Generic, Literal, TypeVar, overload
 
+from ._call import Body, Call
 from ._candidacy import Config
-from ._errors import Error
+from ._errors import Error, NotElected
+from ._host import awaits_result
 from ._io_thread import log
 from ._leadership import Leadership
-from ._notify import Notifier
+from ._notify import Notifier, clock
 from ._ports import At, Ports, resolve_ports
 from ._runner import Runner
 
 T = TypeVar("T")
-Body = Callable[[Leadership], Any]
 
 
 @dataclasses.dataclass(frozen=True)
 class Attempt(Generic[T]):
-    """How `try_lead` went. It is true if the body was called."""
+    """The outcome of `try_lead`. It is true if the body was called."""
 
     led: bool = False
-    #: Whether the body returned before it was told to stop.
+    #: Whether the body returned without having seen a stop, in an unbroken tenure.
     finished: bool = False
     result: T | None = None
 
@@ -43,7 +48,7 @@ class Campaign:
         id: This candidate's name; `HOST-PID` if none is given.
         at: URLs of ports, or `Ports`; else TENURE_HTTP, else 127.0.0.1:7480.
         ttl: The lease, in seconds. A body is told to stop when a fifth of it is left.
-        hang: For so many seconds a process on the port's host may stand still and keep its token.
+        hang: How many seconds a process on the port's host may stall and keep its token.
         value: Text that observers see.
         priority: The candidate with the highest is the next leader.
         rank: Decides between equal priorities.
@@ -67,20 +72,30 @@ class Campaign:
         on_overrun: Literal["kill"] | None = None,
     ) -> None:
         if not election or id == "":
-            raise ValueError("the name of an election or a candidate is empty; give it one")
+            raise ValueError("the election name or the candidate id is empty")
         if not (0 < ttl < float("inf") and 0 < hang < float("inf")):
             raise ValueError(f"ttl is {ttl} and hang is {hang}; give both as seconds above 0")
         if on_overrun not in (None, "kill"):
             raise ValueError(f'on_overrun is {on_overrun!r}; give "kill" or None')
-        kills = on_overrun == "kill"
+        kill = on_overrun == "kill"
         self._config = Config(
-            election, id, ttl, hang, value, priority, rank, ends_with_process, kills
+            election, id, ttl, hang, value, priority, rank, ends_with_process, kill
         )
         self._at = None if at is None else resolve_ports(at)
-        self._runs: set[Runner] = set()
+        self._runners: set[Runner] = set()
         self._tasks: set[asyncio.Task[None]] = set()
         self._closed = self._in_async_with = False
         self._notifier = Notifier()
+
+    @property
+    def election(self) -> str:
+        return self._config.election
+
+    def copy(self) -> Campaign:
+        """A new, open campaign with the same options."""
+        copy = Campaign(self.election, at=self._at)
+        copy._config = self._config
+        return copy
 
     @overload
     def lead(self, body: Callable[[Leadership], Awaitable[T]]) -> Coroutine[Any, Any, T | None]: ...
@@ -89,13 +104,18 @@ class Campaign:
     def lead(self, body: Body) -> Any:
         """Calls `body` whenever this process leads, until it finishes or the campaign is closed.
 
-        A body has finished if it returns before it is told to stop: `lead` then releases, and
-        returns its result or raises its error. After `close` it returns None. With an `async`
-        body, await the call; such a body is also told to stop by being cancelled.
+        A body has finished if it returns without having seen a stop, and its tenure was unbroken.
+        `lead` then releases, and returns its result or raises its error. After `close` it returns
+        None. With an `async` body it is the same as `alead`.
         """
-        if self._in_async_with or _is_async(body):
-            return _result(self._lead_in_task(self._config, body))
-        attempt = self._lead_in_thread(self._config, body)
+        if self._needs_task(body, "alead"):
+            return self.alead(body)
+        attempt = self._lead_in_thread(self._runner(), body)
+        return attempt.result if attempt.finished else None
+
+    async def alead(self, body: Callable[[Leadership], Awaitable[T]]) -> T | None:
+        """`lead` for asyncio. The body runs as a task, and is cancelled when it should stop."""
+        attempt = await self._lead_in_task(self._runner(), body)
         return attempt.result if attempt.finished else None
 
     @overload
@@ -105,58 +125,100 @@ class Campaign:
         *,
         slot: str | None = None,
         timeout: float = 10.0,
+        wait: float = 0.0,
     ) -> Coroutine[Any, Any, Attempt[T]]: ...
     @overload
     def try_lead(
-        self, body: Callable[[Leadership], T], *, slot: str | None = None, timeout: float = 10.0
+        self,
+        body: Callable[[Leadership], T],
+        *,
+        slot: str | None = None,
+        timeout: float = 10.0,
+        wait: float = 0.0,
     ) -> Attempt[T]: ...
-    def try_lead(self, body: Body, *, slot: str | None = None, timeout: float = 10.0) -> Any:
-        """Calls `body` once if nobody else leads, and does not wait for one who does.
+    def try_lead(
+        self, body: Body, *, slot: str | None = None, timeout: float = 10.0, wait: float = 0.0
+    ) -> Any:
+        """Calls `body` once, if this process is elected within `wait` seconds.
 
-        With `slot`, only if nobody has taken that slot or a later one; slots are ordered by their
-        bytes, as ISO dates are. Raises `Unavailable` if ports fail for `timeout` seconds.
+        With `slot`, only if nobody has taken that slot or a later one; slots are ordered bytewise,
+        as ISO dates are. Raises `Unavailable` if all ports fail for `timeout` more seconds.
         """
-        config = dataclasses.replace(self._config, waits=False, slot=slot)
-        if self._in_async_with or _is_async(body):
-            return self._lead_in_task(config, body, timeout)
-        return self._lead_in_thread(config, body, timeout)
+        if self._needs_task(body, "atry_lead"):
+            return self.atry_lead(body, slot=slot, timeout=timeout, wait=wait)
+        return self._lead_in_thread(self._runner(wait, slot, timeout), body)
+
+    async def atry_lead(
+        self,
+        body: Callable[[Leadership], Awaitable[T]],
+        *,
+        slot: str | None = None,
+        timeout: float = 10.0,
+        wait: float = 0.0,
+    ) -> Attempt[T]:
+        """`try_lead` for asyncio."""
+        return await self._lead_in_task(self._runner(wait, slot, timeout), body)
+
+    @contextlib.contextmanager
+    def leadership(self, wait: float | None = None) -> Iterator[Leadership]:
+        """Waits for the election, and releases at the end of the block, which runs only once.
+
+        Raises `NotElected` after `wait` seconds, or if the campaign is closed first.
+        """
+        runner = self._runner(wait, timeout=0)
+        with self._running(runner), _block(runner, runner.next()) as leadership:
+            yield leadership
+
+    @contextlib.asynccontextmanager
+    async def aleadership(self, wait: float | None = None) -> AsyncIterator[Leadership]:
+        """`leadership` for asyncio. The block is not cancelled: it must call `check`."""
+        runner = self._runner(wait, timeout=0)
+        try:
+            self._start(runner)
+            with _block(runner, await runner.anext()) as leadership:
+                yield leadership
+        finally:
+            await self._finish(runner)
 
     def start(self, body: Body) -> Campaign:
         """Runs `lead` in the background: in a thread, or an `async` body in a task.
 
-        Nobody is there to catch errors, so they are logged, and it contends again after a pause.
+        Errors are logged, and the campaign contends again after a backoff.
         """
         ports = resolve_ports(self._at)
         if _is_async(body):
-            task = asyncio.get_running_loop().create_task(self._persist_in_task(body, ports))
+            task = asyncio.get_running_loop().create_task(self._retry_in_task(body, ports))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
         else:
-            atexit.register(self.close)
-            name, work = f"tenure {self._config.election}", self._persist_in_thread
-            threading.Thread(target=work, args=(body, ports), name=name, daemon=True).start()
+            _in_background.add(self)
+            # Registered again so that it runs before the exit handlers of what the body uses.
+            atexit.unregister(_close_at_exit)
+            atexit.register(_close_at_exit)
+            name = f"tenure {self.election}"
+            threading.Thread(None, self._retry_in_thread, name, (body, ports), daemon=True).start()
         return self
 
     def close(self, wait: bool = True) -> None:
         """Tells the body to stop, and waits until it has returned and leadership is released.
 
-        Safe in a signal handler. On the thread that is inside `lead` it cannot wait: there it
-        returns at once, and `lead` returns after the release.
+        In a signal handler pass `wait=False`: the body may need a lock that the interrupted code
+        holds. On the thread that is inside `lead` it never waits; `lead` returns after the release.
         """
         self._closed = True
         self._notifier.notify()
-        runs = self._runs.copy()
-        for run in runs:
-            run.stop()
-        for run in runs:
-            if wait and run.thread != threading.get_ident():
-                run.notifier.wait(run.has_ended)
+        runners = self._runners.copy()
+        for runner in runners:
+            runner.stop()
+        for runner in runners:
+            if wait and runner.thread != threading.get_ident():
+                runner.notifier.wait(runner.has_ended)
 
     async def aclose(self) -> None:
         """`close` for asyncio."""
         self.close(wait=False)
-        for run in self._runs.copy():
-            await run.notifier.wait_async(run.has_ended)
+        for runner in self._runners.copy():
+            await runner.notifier.wait_async(runner.has_ended)
         loop = asyncio.get_running_loop()
         if tasks := [task for task in self._tasks if task.get_loop() is loop]:
             await asyncio.wait(tasks)
@@ -174,179 +236,140 @@ class Campaign:
     async def __aexit__(self, *_: object) -> None:
         await self.aclose()
 
-    def _fresh(self) -> Campaign:
-        """An open campaign with the same options."""
-        fresh = Campaign(self._config.election, at=self._at)
-        fresh._config = self._config
-        return fresh
+    def _needs_task(self, body: Body, async_method: str) -> bool:
+        """Whether the caller of `lead` or `try_lead` expects a coroutine."""
+        if self._in_async_with or _is_async(body):
+            return True
+        try:
+            asyncio.get_running_loop()
+        except RuntimeError:
+            return False
+        if awaits_result(sys._getframe(2)):  # Such as a lambda that returns a coroutine.
+            return True
+        log.warning("%s blocks this thread's event loop; use %s()", self.election, async_method)
+        return False
 
-    def _begin(self, run: Runner) -> None:
+    def _runner(
+        self, wait: float | None = None, slot: str | None = None, timeout: float = math.inf
+    ) -> Runner:
+        if wait is None:
+            return Runner(self._config, resolve_ports(self._at))
+        if not 0 <= wait < math.inf:
+            raise ValueError(f"wait is {wait}; give 0 or more seconds")
+        config = dataclasses.replace(self._config, wait_until=clock() + wait, slot=slot)
+        return Runner(config, resolve_ports(self._at), timeout)
+
+    def _start(self, runner: Runner) -> None:
         if not self._closed:
-            run.begin()
-            self._runs.add(run)
-        if self._closed:  # Also if `close` came between the lines above.
-            run.stop()
+            runner.start()
+            self._runners.add(runner)
+        if self._closed:  # Also if `close` ran between the lines above.
+            runner.stop()
 
-    def _lead_in_thread(
-        self, config: Config, body: Body, timeout: float = float("inf"), ports: Ports | None = None
-    ) -> Attempt[Any]:
-        run = Runner(config, ports or resolve_ports(self._at), timeout)
+    @contextlib.contextmanager
+    def _running(self, runner: Runner) -> Iterator[None]:
         try:
-            self._begin(run)
-            while True:
-                run.notifier.wait(run.has_news)
-                ended = run.has_ended()
-                if leadership := run.take():
-                    with _Call(run, config, leadership) as call:
-                        call.result = _not_awaitable(body(leadership))
-                    if call.attempt:
-                        return call.attempt
-                elif ended:
-                    return Attempt()
+            self._start(runner)
+            yield
         finally:
-            run.leave()
-            run.notifier.wait(run.has_ended)
-            self._runs.discard(run)
+            runner.leave()
+            runner.notifier.wait(runner.has_ended)
+            self._runners.discard(runner)
 
-    async def _lead_in_task(
-        self, config: Config, body: Body, timeout: float = float("inf"), ports: Ports | None = None
-    ) -> Attempt[Any]:
-        run = Runner(config, ports or resolve_ports(self._at), timeout)
-        task: asyncio.Task[Attempt[Any]] | None = None
+    async def _finish(self, runner: Runner) -> None:
+        runner.leave()
+        await runner.notifier.wait_async(runner.has_ended)
+        self._runners.discard(runner)
+
+    def _lead_in_thread(self, runner: Runner, body: Body) -> Attempt[Any]:
+        with self._running(runner):
+            while leadership := runner.next():
+                call = Call(runner, leadership)
+                call.run(body)
+                runner.notifier.wait(call.is_decided, call.decision_timeout)
+                if call.is_last():
+                    return Attempt(True, call.finished, call.result())
+            return Attempt()
+
+    async def _lead_in_task(self, runner: Runner, body: Body) -> Attempt[Any]:
+        call: Call | None = None
         try:
-            self._begin(run)
-            while True:
-                await run.notifier.wait_async(run.has_news)
-                ended = run.has_ended()
-                if leadership := run.take():
-                    task = asyncio.ensure_future(_call_async(run, config, leadership, body))
-                    if attempt := await _supervise(run, leadership, task):
-                        return attempt
-                elif ended:
-                    return Attempt()
+            self._start(runner)
+            while leadership := await runner.anext():
+                call = Call(runner, leadership)
+                await call.run_as_task(body)
+                await runner.notifier.wait_async(call.is_decided, call.decision_timeout)
+                if call.is_last():
+                    return Attempt(True, call.finished, call.result())
+            return Attempt()
         finally:
-            # A body is still running only if the loop was abandoned. Then nothing is released.
-            if task is None or task.done():
-                run.leave()
-                if not run.has_ended():
-                    await run.notifier.wait_async(run.has_ended)
-                self._runs.discard(run)
+            # A body is still running only if its loop was abandoned. Then nothing is released.
+            if call is None or call.task is None or call.task.done():
+                await self._finish(runner)
 
-    def _persist_in_thread(self, body: Body, ports: Ports) -> None:
-        for pause in _pauses():
+    def _retry_in_thread(self, body: Body, ports: Ports) -> None:
+        for delay in _backoff():
             try:
-                self._lead_in_thread(self._config, body, ports=ports)
+                self._lead_in_thread(Runner(self._config, ports), body)
                 break
             except Exception as error:
-                self._complain(error, pause)
-            if self._notifier.wait(lambda: self._closed, pause):
+                self._log_failure(error, delay)
+            if self._notifier.wait(lambda: self._closed, delay):
                 break
 
-    async def _persist_in_task(self, body: Body, ports: Ports) -> None:
-        for pause in _pauses():
+    async def _retry_in_task(self, body: Body, ports: Ports) -> None:
+        for delay in _backoff():
             try:
-                await self._lead_in_task(self._config, body, ports=ports)
+                await self._lead_in_task(Runner(self._config, ports), body)
                 break
             except Exception as error:
-                self._complain(error, pause)
-            if await self._notifier.wait_async(lambda: self._closed, pause):
+                self._log_failure(error, delay)
+            if await self._notifier.wait_async(lambda: self._closed, delay):
                 break
 
-    def _complain(self, error: Exception, pause: int) -> None:
-        then = "" if self._closed else f"; contending again in {pause} s"
+    def _log_failure(self, error: Exception, delay: int) -> None:
+        then = "" if self._closed else f"; contending again in {delay} s"
         trace = None if isinstance(error, Error) else error
-        log.error(
-            "the campaign for %s failed: %s%s", self._config.election, error, then, exc_info=trace
-        )
+        log.error("the campaign for %s failed: %s%s", self.election, error, then, exc_info=trace)
 
 
-class _Call:
-    """Stands around one call of a body, and decides whether it was the last."""
-
-    def __init__(self, run: Runner, config: Config, leadership: Leadership) -> None:
-        self._run, self._config, self._leadership = run, config, leadership
-        self.result: Any = None
-        self.attempt: Attempt[Any] = Attempt()
-
-    def __enter__(self) -> _Call:
-        return self
-
-    def __exit__(self, _: object, error: BaseException | None, __: object) -> bool:
-        finished = self._leadership.check()
-        was_cancelled = isinstance(error, asyncio.CancelledError) and not finished
-        exits = not (error is None or was_cancelled or isinstance(error, Exception))
-        if (
-            finished
-            or exits
-            or self._run.stopped
-            or self._run.is_inherited()
-            or not self._config.waits
-        ):
-            self.attempt = Attempt(True, finished, self.result)
-            self._run.leave()
-            return was_cancelled
-        if error and not was_cancelled:
-            # Such as a fence that refused its token.
-            what = "the body for %s failed after it was told to stop; contending again"
-            log.warning(what, self._config.election, exc_info=error)
-        self._run.give_back(self._leadership)
-        return True
+_in_background: weakref.WeakSet[Campaign] = weakref.WeakSet()
 
 
-async def _call_async(
-    run: Runner, config: Config, leadership: Leadership, body: Body
-) -> Attempt[Any]:
-    if not leadership.check():  # Other tasks have run since it was taken.
-        return Attempt()
-    with _Call(run, config, leadership) as call:
-        call.result = await body(leadership)
-    return call.attempt
+def _close_at_exit() -> None:
+    """Waits only for a bounded time: the end of the process also ends its bodies."""
+    crashed = hasattr(sys, "last_value")
+    campaigns = list(_in_background)
+    for campaign in campaigns:
+        campaign.close(wait=False)
+    began = clock()
+    for runner in [runner for campaign in campaigns for runner in campaign._runners.copy()]:
+        config = runner.config
+        timeout = config.ttl if crashed else max(config.hang, config.ttl)
+        if not runner.notifier.wait(runner.has_ended, began + timeout - clock()):
+            log.warning("exiting although the body for %s is still running", config.election)
 
 
-async def _supervise(
-    run: Runner, leadership: Leadership, task: asyncio.Task[Attempt[Any]]
-) -> Attempt[Any]:
-    """Cancels the body when it should stop. Returns only after it, even if cancelled itself."""
-    task.add_done_callback(lambda _: leadership._notifier.notify())
-    cancelled: asyncio.CancelledError | None = None
+@contextlib.contextmanager
+def _block(runner: Runner, leadership: Leadership | None) -> Iterator[Leadership]:
+    """Treats a `with` block as the only call of a body."""
+    if leadership is None:
+        raise NotElected(f"not elected in {runner.config.election} in time, or closed before")
+    call = Call(runner, leadership)
     try:
-        await leadership._notifier.wait_async(lambda: task.done() or not leadership.check())
-    except asyncio.CancelledError as error:
-        cancelled = error
-        run.stop()
-    while task.cancel():
-        try:
-            await asyncio.wait([task])
-        except asyncio.CancelledError as error:
-            cancelled = error
-            run.stop()
-    # Without being told to stop: the body was cancelled by another, or awaited what was.
-    foreign = task.cancelled() and (leadership.check() or run.has_left)
-    attempt: Attempt[Any] = Attempt() if task.cancelled() and not foreign else task.result()
-    if cancelled:
-        raise cancelled
-    if not attempt:
-        run.give_back(leadership)
-    return attempt
-
-
-async def _result(call: Awaitable[Attempt[T]]) -> T | None:
-    attempt = await call
-    return attempt.result if attempt.finished else None
+        yield leadership
+    except BaseException as error:
+        call.error = error
+        raise
+    finally:
+        call.report()
 
 
 def _is_async(body: Body) -> bool:
     return inspect.iscoroutinefunction(body) or inspect.iscoroutinefunction(type(body).__call__)
 
 
-def _not_awaitable(result: T) -> T:
-    if inspect.iscoroutine(result):
-        result.close()
-        raise TypeError("the body returned a coroutine, which nothing runs; make it an `async def`")
-    return result
-
-
-def _pauses() -> Iterator[int]:
+def _backoff() -> Iterator[int]:
     yield from (1, 2, 4, 8, 16)
     while True:
         yield 30

@@ -1,10 +1,12 @@
-"""One try for one tenure: a `PUT`, those that resume it, its checks and its `DELETE`."""
+"""One attempt at one tenure: a `PUT`, the `PUT`s that resume it, its checks and its `DELETE`."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import os
+import random
 import socket
 from dataclasses import dataclass
 from typing import Any, Callable
@@ -12,19 +14,23 @@ from urllib.parse import quote, urlencode
 
 from ._errors import Error, Refused, Unavailable, is_retryable
 from ._http import parse_json
-from ._io_thread import RequestTimeout, cancel_all, timeout_after
+from ._io_thread import RequestTimeout, cancel_all, log, timeout_after
 from ._notify import Notifier, clock
 from ._ports import Port, PortSelector, Stream, election_path
 
-# A port waits 5 s for its store's first word, and before that 2 s for an id to become free.
-FIRST_WORD = 10.0
-# Checks in a row that the only port may leave unanswered: for a leader, two leases.
-MOST_SILENCES = 8
+# How long a port waits for its store by default, and in the first round over the ports.
+STORE_TIMEOUT = 5.0
+SHORT_STORE_TIMEOUT = 1.5
+# A port may also wait 2 s for the id to become free, and 5 s to record a slot.
+PUT_TIMEOUT_SLACK = 7.0
+# Consecutive checks that may time out at the only port: two leases for a leader.
+MAX_CHECK_TIMEOUTS = 8
+BALANCER_HINT = "if that address is a load balancer, upgrade its nodes or list each node instead"
 
 
 @dataclass(frozen=True)
 class Config:
-    """What a campaign asks for."""
+    """The options of a campaign."""
 
     election: str
     id: str | None
@@ -34,80 +40,122 @@ class Config:
     priority: int | None
     rank: int | None
     ends_with_process: bool
-    kills: bool
-    waits: bool = True
+    kill_on_overrun: bool
+    #: For a single attempt: when it stops waiting for its turn, by `clock`.
+    wait_until: float | None = None
     slot: str | None = None
+
+    @property
+    def single_attempt(self) -> bool:
+        return self.wait_until is not None
 
 
 class Candidacy:
-    """What ports have said of one tenure. Calls `changed` after each word. Runs on the engine."""
+    """The state of one tenure as ports report it. Runs on the I/O thread."""
 
     def __init__(self, config: Config, selector: PortSelector, changed: Callable[[], None]) -> None:
         self.token: int | None = None
         self.deadline = 0.0
         self.ttl = self._hang = config.ttl
-        self.lost = self.hands_over = self.has_asked = False
-        # Why no port holds it any more.
+        self.lost = self.hand_over = self.put_sent = self.accepted = self.queued = False
+        #: Why no port holds this candidate any more.
         self.failure: BaseException | None = None
-        self._config, self._selector, self._changed = config, selector, changed
+        self._config = config
+        self._selector = selector
+        self._changed = changed
         name = config.id or f"{socket.gethostname()}-{os.getpid()}"
         self._path = f"{election_path(config.election)}/candidates/{quote(name, safe='')}"
         self._port: Port | None = None
-        self._connected = self._leaves = self._check_now = False
-        self._key: str | None = None
-        # After a loss the port contends on, and may win a tenure that this candidacy never uses.
-        self._latest: int | None = None
+        self._port_id: object = None
+        self._features: list[Any] = []
+        self._put_pending = self._connected = self._leaving = self._check_now = False
+        self._resume_key: str | None = None
+        # After a loss the port contends again, and may win a token that this candidacy never uses.
+        self._latest_token: int | None = None
+        self._unconfirmed_since = math.inf
+        self._moved_at = -math.inf
         self._notifier = Notifier()
-        self._holding = asyncio.ensure_future(self._hold())
+        self._task = asyncio.ensure_future(self._run())
 
     @property
     def stop_time(self) -> float:
         return self.ttl / 5
 
     @property
-    def goes_on(self) -> bool:
-        return not (self.lost or self.hands_over or self.failure)
-
-    async def leave(self) -> None:
-        """Says that no body runs, or ever will. If no port hears it, the lease runs out."""
-        self._leaves = True
-        try:
-            if not self._connected:
-                await cancel_all(self._holding)
-            if self._port and (self._connected or self._latest is not None):
-                with contextlib.suppress(Error), timeout_after(self._patience, self._port):
-                    await self._delete(self._port)
-        finally:
-            await cancel_all(self._holding)
+    def is_stranded(self) -> bool:
+        """Whether a port has held the tenure for a whole lease without confirming it."""
+        return clock() - self._unconfirmed_since > self.ttl and clock() > self.deadline
 
     @property
-    def _patience(self) -> float:
-        """For a request that may have to connect first."""
+    def is_active(self) -> bool:
+        return not (self.lost or self.hand_over or self.failure or self.is_stranded)
+
+    async def leave(self, result: dict[str, str]) -> None:
+        """Releases, once no body runs or will run. If that fails, the lease expires."""
+        self._leaving = True
+        try:
+            # The response to a pending PUT may carry a grant, which only a DELETE ends early.
+            await self._notifier.wait_async(lambda: not self._put_pending, 1.0)
+            if not self._connected:
+                await cancel_all(self._task)
+            if self._port and (self._connected or self._latest_token is not None):
+                with contextlib.suppress(Error), timeout_after(self._request_timeout, self._port):
+                    await self._delete(self._port, result if "result" in self._features else {})
+                    if self._port_id:  # Or the next PUT, at another port, may meet its own id.
+                        await asyncio.wait([self._task])
+        finally:
+            await cancel_all(self._task)
+
+    @property
+    def _request_timeout(self) -> float:
         return max(self.ttl / 4, 1.0)
 
-    async def _delete(self, port: Port) -> None:
-        token = self._latest
+    async def _delete(self, port: Port, result: dict[str, str]) -> None:
+        token = self._latest_token
         try:
-            await port.call("DELETE", self._path + ("" if token is None else f"?token={token}"))
+            fields = result if token is not None and token == self.token else {}
+            await self._call(port, "DELETE", "", {"token": token, **fields})
         except Refused as refused:
             if refused.code != "token_changed":
                 raise
-            # Only a token from this connection's own lines: another process may have the same id.
-            elected = await self._notifier.wait_async(lambda: self._latest != token, 0.1)
+            # Use only a token from this connection's events: another process may have the same id.
+            elected = await self._notifier.wait_async(lambda: self._latest_token != token, 0.1)
             if self._connected and (elected or token is not None):
-                query = f"?token={self._latest}" if elected else ""
-                await port.call("DELETE", self._path + query)
+                query = {"token": self._latest_token if elected else None}
+                await self._call(port, "DELETE", "", query)
 
-    async def _hold(self) -> None:
+    async def _call(
+        self, port: Port, method: str, suffix: str, query: dict[str, Any]
+    ) -> tuple[float, dict[str, Any]]:
+        """Retries until a load balancer picks the port that holds the `PUT`.
+
+        Returns the response, and the time just before its request was sent.
+        """
+        path = self._path + suffix + _query_string({**query, "port": self._port_id})
+        give_up = clock() + min(self.ttl / 5, 2.0)
+        attempts = 0
+        while True:
+            sent = clock()
+            try:
+                return sent, await port.call(method, path)
+            except Refused as refused:
+                if refused.code != "wrong_port" or clock() > give_up:
+                    raise
+            attempts += 1
+            if attempts > 2:
+                await asyncio.sleep(random.SystemRandom().uniform(0, 0.02))
+
+    async def _run(self) -> None:
         try:
             while True:
                 try:
-                    await self._attend(self._selector.port)
+                    await self._hold(self._selector.port)
                 except Error as error:
                     if isinstance(error, Refused) and error.code == "tenure_over":
                         self.lost = True
                         return
-                    if not self._key or self.lost or self._leaves or not is_retryable(error):
+                    can_resume = self._resume_key and not (self.lost or self._leaving)
+                    if not (can_resume and is_retryable(error)):
                         raise
                     await self._selector.failed(error)
         except Exception as error:
@@ -115,137 +163,198 @@ class Candidacy:
         finally:
             self._changed()
 
-    async def _attend(self, port: Port) -> None:
-        """Holds the candidacy at one port, until that fails."""
-        with timeout_after(self._patience, port):
-            can = await _abilities(port)
-        if self._key and "resume" not in can:
+    async def _hold(self, port: Port) -> None:
+        """Holds the candidacy at one port until that fails."""
+        with timeout_after(self._request_timeout, port):
+            features = await _get_features(port)
+        if self._resume_key and "resume" not in features:
             self.lost = clock() >= self.deadline
-            raise Unavailable(f"{port} is too old to go on with a tenure")
+            raise Unavailable(f"{port} is too old to resume a tenure")
+        query, timeout = self._put_query(port, features)
         with contextlib.closing(port.connection()) as stream:
-            self.has_asked = True
-            with timeout_after(2 * self._patience if self._key else FIRST_WORD, port):
-                await stream.request("PUT", f"{self._path}?{self._query(port, can)}")
-            self._port, self._connected = port, True
-            self._hang, self._check_now = self.ttl, self.token is not None
-            both = [asyncio.ensure_future(it) for it in (self._listen(stream), self._check(port))]
+            self.put_sent = self._put_pending = True
+            sent = clock()
             try:
-                done, _ = await asyncio.wait(both, return_when=asyncio.FIRST_COMPLETED)
+                with timeout_after(timeout, port):
+                    await stream.request("PUT", self._path + _query_string(query))
+                    first = parse_json(await stream.line(), port)
+            finally:
+                self._put_pending = False
+                self._notifier.notify()
+            self._port = port
+            self._features = features
+            self._port_id = first.get("port") if "port" in features else None
+            self._connected = self.accepted = True
+            self._hang = self.ttl
+            self._check_now = self.token is not None
+            if self._resume_key or self._config.single_attempt:
+                self._unconfirmed_since = min(self._unconfirmed_since, clock())
+            tasks = [
+                asyncio.ensure_future(self._read_events(stream, first, sent)),
+                asyncio.ensure_future(self._send_checks(port)),
+            ]
+            try:
+                done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
                 done.pop().result()
             finally:
                 self._connected = False
-                await cancel_all(*both)
+                await cancel_all(*tasks)
 
-    def _query(self, port: Port, can: list[Any]) -> str:
+    def _put_query(self, port: Port, features: list[Any]) -> tuple[dict[str, Any], float]:
+        """The parameters that this port supports, and the timeout for its first event."""
         config = self._config
-        query: dict[str, object] = {"checks": "true", "ttl_ms": round(config.ttl * 1000)}
+        query: dict[str, Any] = {"checks": "true", "ttl_ms": round(config.ttl * 1000)}
         query.update(value=config.value, priority=config.priority, rank=config.rank)
-        if "pid" in can and config.ends_with_process:
-            query.update(_process())
-        if "hang_ms" in can:
-            query["hang_ms"] = round(max(config.hang, config.ttl) * 1000)
-        if self._key:
-            query["resume"] = self._key
-        elif "resume" in can:
+        if "pid" in features and config.ends_with_process:
+            query.update(_process_identity())
+        first_round = self._selector.in_first_round
+        store_timeout = SHORT_STORE_TIMEOUT if first_round else STORE_TIMEOUT
+        timeout = STORE_TIMEOUT + PUT_TIMEOUT_SLACK
+        if self._resume_key:
+            query["resume"] = self._resume_key
+            store_timeout = min(store_timeout, self.ttl / (5 if first_round else 2))
+            timeout = store_timeout + 0.5 if "timeout_ms" in features else 2 * self._request_timeout
+        elif config.wait_until is not None:
+            wait = max(0.0, config.wait_until - clock())
+            timeout += wait
+            required = "wait_ms" if config.slot is None else "slot"
+            if required not in features:
+                raise Error(f"{port} does not offer `{required}`, which try_lead needs; upgrade it")
+            query.update(wait_ms=math.ceil(wait * 1000), slot=config.slot)
+        optional = {
+            "hang_ms": round(max(config.hang, config.ttl) * 1000),
+            "timeout_ms": round(store_timeout * 1000),
+            "grant": "true",
+        }
+        query.update({name: value for name, value in optional.items() if name in features})
+        if "resume" in features and not self._resume_key:
             query["resumable"] = "true"
-        if not config.waits and not self._key:
-            name, value = ("wait_ms", "0") if config.slot is None else ("slot", config.slot)
-            if name not in can:
-                raise Error(f"{port} does not offer `{name}`, which try_lead needs; upgrade it")
-            query[name] = value
-        given = {name: value for name, value in query.items() if value is not None}
-        return urlencode(given, quote_via=quote)
+        return query, timeout
 
-    async def _listen(self, stream: Stream) -> None:
+    async def _read_events(self, stream: Stream, first: dict[str, Any], put_sent: float) -> None:
+        self._on_event(first)
+        if first.get("event") == "contends" and "grant" in self._features and "valid_ms" in first:
+            self._on_event({**first, "event": "elected"})
+            self._renew(put_sent, first)
         while True:
+            if self._check_now:
+                self._notifier.notify()
+            self._changed()
+            await asyncio.sleep(0)  # A flood of events must not starve other campaigns.
             if line := await stream.line():
-                self._hear(parse_json(line, self._port))
-                if self._check_now:
-                    self._notifier.notify()
-                self._changed()
-            await asyncio.sleep(0)  # A flood of lines must not hold up other campaigns.
+                self._on_event(parse_json(line, self._port))
 
-    def _hear(self, line: dict[str, Any]) -> None:
-        event, token = line.get("event"), _count(line, "token")
+    def _on_event(self, line: dict[str, Any]) -> None:
+        event = line.get("event")
+        token = _uint(line, "token")
+        is_current = self.token is not None and token in (self.token, None)
         if event == "contends":
             self._selector.succeeded()
             self.ttl = _seconds(line, "ttl_ms") or self.ttl
             self._hang = _seconds(line, "hang_ms") or self.ttl
+            self.queued |= self.token is None and line.get("position") is not None
         elif event == "elected" and token is not None:
-            self._latest, self._check_now = token, True
+            self._latest_token = token
+            self._check_now = True
             if self.token is None:
                 self.token = token
-            self.lost = self.lost or token != self.token
+            self.lost |= token != self.token
         elif event == "renewed":
-            # With more time than that, the next check comes soon enough.
-            self._check_now = self._check_now or self._is_short()
-        elif event == "hand_over" and self.token is not None and token in (self.token, None):
-            self.hands_over = True
-        elif event == "lost" and self.token is not None and token in (self.token, None):
-            self.lost = True
+            # With half a lease left, the next regular check is soon enough.
+            self._check_now |= self._is_short()
+        elif event == "hand_over":
+            self.hand_over |= is_current
+        elif event == "lost":
+            self.lost |= is_current
         elif event == "refused":
-            raise Refused(f"{self._port} does not let it contend: {line.get('why')}", "banned")
+            raise Refused(f"{self._port} rejects the candidate: {line.get('why')}", "banned")
         elif event == "left":
-            raise Unavailable(f"{self._port} has let the candidate go")
+            raise Unavailable(f"{self._port} dropped the candidate")
 
     def _is_short(self) -> bool:
         return self.token is not None and not self.lost and self.deadline - clock() < self.ttl / 2
 
-    async def _check(self, port: Port) -> None:
-        sent, silences = clock(), 0
+    async def _send_checks(self, port: Port) -> None:
+        sent = clock()
+        timeouts = 0
+        any_succeeded = False
         while True:
-            # Reckoned anew after the wait, since `contends` may have slowed the pace.
-            while not self._check_now and (left := sent + self._pause() - clock()) > 0:
-                await self._notifier.wait_async(lambda: self._check_now, min(left, self._pause()))
+            # Recomputed after each wait, since an event may have changed the interval.
+            while not self._check_now and (left := sent + self._check_interval() - clock()) > 0:
+                await self._notifier.wait_async(lambda: self._check_now, left)
             self._check_now = False
-            # Counted from before the question, so that no delay makes it believe too long.
-            sent, token = clock(), self.token
+            sent = clock()
+            token = self.token
             try:
                 with timeout_after(self.ttl / 4, port):
-                    answer = await port.call("POST", f"{self._path}/check")
+                    sent, response = await self._call(port, "POST", "/check", {})
             except Error as error:
-                silences += 1
-                if isinstance(error, RequestTimeout) and self._bears(silences):
+                timeouts += 1
+                if isinstance(error, RequestTimeout) and self._tolerates(timeouts):
                     continue
-                # If a refusal is for good, the next PUT hears it too.
+                code = error.code if isinstance(error, Refused) else None
+                if code == "wrong_port":
+                    self._selector.warn_once(code, str(error))
+                elif code == "no_candidate" and not any_succeeded and self._port_id is None:
+                    self._selector.warn_once(code, f"{error}; {BALANCER_HINT}")
+                # If the error is permanent, the next PUT gets it too.
                 raise Unavailable(str(error)) from None
-            silences = 0
-            if token is not None and not self.lost and answer.get("leads") is True:
-                self._renew(sent, answer)
+            timeouts = 0
+            any_succeeded = True
+            if token is not None and not self.lost:
+                if response.get("leads") is True:
+                    self._renew(sent, response)
+                self._changed()
+                self._leave_port_without_quorum(port, _seconds(response, "valid_ms"))
 
-    def _bears(self, silences: int) -> bool:
-        """Whether to stay with a port that is slow. Only checks give time, so that is safe."""
+    def _leave_port_without_quorum(self, port: Port, valid: float) -> None:
+        can_move = self._resume_key and not self._leaving and clock() - self._moved_at > self.ttl
+        if can_move and valid < self.ttl / 2:
+            self._moved_at = clock()
+            message = f"{port} is not renewing the lease for {self._config.election}"
+            log.warning("%s; resuming at the next port", message)
+            raise Unavailable(message)
+
+    def _tolerates(self, timeouts: int) -> bool:
+        """Whether to stay at a slow port. That is safe: only responses extend the deadline."""
         if not self._selector.has_alternatives:
             # It may be overloaded, and a new PUT from each of its clients would keep it so.
-            return silences < MOST_SILENCES
-        return not self._key and clock() < self.deadline  # This tenure cannot move.
+            return timeouts < MAX_CHECK_TIMEOUTS
+        return not self._resume_key and clock() < self.deadline  # This tenure cannot move.
 
-    def _pause(self) -> float:
-        if self._latest is None:
+    def _check_interval(self) -> float:
+        if self._latest_token is None:
             return self._hang / 4
         return self.ttl / (32 if self._is_short() else 8)
 
-    def _renew(self, sent: float, answer: dict[str, Any]) -> None:
-        if _count(answer, "token") == self.token:
-            # An answer that was long on its way takes nothing back that an earlier one promised.
-            self.deadline = max(self.deadline, sent + _seconds(answer, "valid_ms"))
-            if isinstance(key := answer.get("resume"), str):
-                self._key = key
-            self._changed()
+    def _renew(self, sent: float, response: dict[str, Any]) -> None:
+        """Counts from before the request was sent, so that no delay extends the deadline."""
+        if self.token is not None and _uint(response, "token") == self.token:
+            # A slow response does not take back what an earlier one granted.
+            self.deadline = max(self.deadline, sent + _seconds(response, "valid_ms"))
+            if self.deadline - clock() > self.stop_time:
+                self._unconfirmed_since = math.inf
+            if isinstance(key := response.get("resume"), str):
+                self._resume_key = key
 
 
-async def _abilities(port: Port) -> list[Any]:
+def _query_string(query: dict[str, Any]) -> str:
+    given = {name: value for name, value in query.items() if value is not None}
+    return f"?{urlencode(given, quote_via=quote)}" if given else ""
+
+
+async def _get_features(port: Port) -> list[Any]:
     try:
-        can = (await port.call("GET", "/v1")).get("can")
+        features = (await port.call("GET", "/v1")).get("can")
     except Refused as refused:
         if refused.status != 404:
             raise
         return []
-    return can if isinstance(can, list) else []
+    return features if isinstance(features, list) else []
 
 
-def _process() -> dict[str, object]:
-    """This process, as the kernel can confirm it. Nothing where there is no /proc."""
+def _process_identity() -> dict[str, object]:
+    """What the port needs to verify this process with the kernel. Empty without /proc."""
     try:
         with open("/proc/self/stat", "rb") as file:
             started = int(file.read().rpartition(b")")[2].split()[19])
@@ -256,10 +365,10 @@ def _process() -> dict[str, object]:
     return {"pid": os.getpid(), "pid_started": started, "pid_host": host}
 
 
-def _count(fields: dict[str, Any], name: str) -> int | None:
-    found = fields.get(name)
-    return found if type(found) is int and 0 <= found < 1 << 64 else None
+def _uint(fields: dict[str, Any], name: str) -> int | None:
+    value = fields.get(name)
+    return value if type(value) is int and 0 <= value < 1 << 64 else None
 
 
 def _seconds(fields: dict[str, Any], name: str) -> float:
-    return (_count(fields, name) or 0) / 1000
+    return (_uint(fields, name) or 0) / 1000

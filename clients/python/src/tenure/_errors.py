@@ -11,6 +11,10 @@ class Unavailable(Error):
     """No port responded, so the state of the election is unknown."""
 
 
+class NotElected(Error):
+    """The wait for an election ended without a tenure."""
+
+
 class Refused(Error):
     """A port rejected the request. `tenure explain CODE` has details."""
 

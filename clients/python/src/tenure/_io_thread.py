@@ -33,8 +33,33 @@ _sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
 _calls: set[concurrent.futures.Future[Any]] = set()
 
 
-def _serve(loop: asyncio.AbstractEventLoop) -> None:
-    if hasattr(signal, "pthread_sigmask"):
+def _new_selector() -> selectors.BaseSelector:
+    # Not epoll, whose registrations a forked child would share with its parent.
+    base: Any = getattr(selectors, "PollSelector", selectors.SelectSelector)
+
+    class Selector(base):  # type: ignore[misc]
+        """Under gevent and eventlet this "thread" is a greenlet, and the others run in `select`.
+
+        They must not see a running event loop: Django, for one, would refuse all queries.
+        """
+
+        outer_loop = None
+
+        def select(self, timeout: float | None = None) -> Any:
+            loop = asyncio._get_running_loop()
+            asyncio._set_running_loop(self.outer_loop)
+            try:
+                return super().select(timeout)
+            finally:
+                self.outer_loop = asyncio._get_running_loop()
+                asyncio._set_running_loop(loop)
+
+    return Selector()
+
+
+def _serve(loop: asyncio.AbstractEventLoop, starter_id: int) -> None:
+    is_greenlet = threading.get_native_id() == starter_id
+    if hasattr(signal, "pthread_sigmask") and not is_greenlet:
         # A signal that this thread took would not wake the main thread, which runs the handlers.
         signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
     loop.run_forever()
@@ -43,11 +68,11 @@ def _serve(loop: asyncio.AbstractEventLoop) -> None:
 def _loop() -> asyncio.AbstractEventLoop:
     with _lock:
         if not _loops or _loops[-1][0] != os.getpid():
-            # Not epoll, whose list of sockets a child would share with its parent.
-            selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
-            loop = asyncio.SelectorEventLoop(selector())
-            threading.Thread(target=_serve, args=(loop,), name="tenure", daemon=True).start()
+            loop = asyncio.SelectorEventLoop(_new_selector())
+            # Before `start`, which yields to other greenlets; to an unpatched lock they are one.
             _loops.append((os.getpid(), loop))
+            args = (loop, threading.get_native_id())
+            threading.Thread(target=_serve, args=args, name="tenure", daemon=True).start()
         return _loops[-1][1]
 
 

@@ -123,14 +123,21 @@ def election_path(election: str) -> str:
 _logged_outages: set[tuple[int, str]] = set()
 
 
+# By list of ports: the index of the one that last responded to a single attempt.
+_last_good: dict[str, int] = {}
+
+
 class PortSelector:
     """Tries the ports in round-robin order, and logs outages."""
 
-    def __init__(self, ports: Ports) -> None:
+    def __init__(self, ports: Ports, sticky: bool = False) -> None:
         self._ports = ports._ports
-        self._index = self._failures = 0
+        self._failures = 0
         self._name = ", ".join(map(str, self._ports))
+        self._sticky = sticky
+        self._index = _last_good.get(self._name, 0) if sticky else 0
         self._refusal = ""
+        self._warnings: set[str] = set()
 
     @property
     def port(self) -> Port:
@@ -146,6 +153,20 @@ class PortSelector:
         closed connection, so it does not count."""
         return self._failures > len(self._ports)
 
+    @property
+    def in_first_round(self) -> bool:
+        return self._failures < len(self._ports)
+
+    @property
+    def tried_enough(self) -> bool:
+        """Whether a single attempt may give up. One address may be a balancer for several ports."""
+        return self._failures + 1 >= max(3, len(self._ports))
+
+    def warn_once(self, topic: str, message: str) -> None:
+        if topic not in self._warnings:
+            self._warnings.add(topic)
+            log.warning("%s", message)
+
     def rewind(self) -> None:
         """Returns to the first port, which should be the one on this host."""
         self._index = 0
@@ -153,16 +174,18 @@ class PortSelector:
     def succeeded(self) -> None:
         self._failures = 0
         self._refusal = ""
+        if self._sticky and self.has_alternatives:
+            _last_good[self._name] = self._index
         if (os.getpid(), self._name) in _logged_outages:
             _logged_outages.remove((os.getpid(), self._name))
             log.warning("Tenure is reachable again at %s", self.port)
 
-    async def failed(self, error: Error) -> None:
+    async def failed(self, error: Error, expected: bool = False) -> None:
         """Moves to the next port, with a random delay after each round."""
         self._failures += 1
         self._index = (self._index + 1) % len(self._ports)
         if isinstance(error, Refused) and not error.retryable:
-            if self._refusal != error.code:
+            if self._refusal != error.code and not expected:
                 self._refusal = error.code
                 log.warning("%s. Retrying", error)
         elif self.exhausted and (os.getpid(), self._name) not in _logged_outages:

@@ -1,108 +1,133 @@
-"""One call of `lead`: when a body starts, when it is told to stop, and when to release.
+"""One call of `lead`: decides when a body starts, when it must stop, and when to release.
 
-The engine offers a leadership; the caller's thread or task takes it, calls the body, and gives it
-back. Each field is written by one side, and read by the other after the notifier.
+The I/O thread offers a lease. The caller's thread or task takes it, calls the body, and gives it
+back. Each field has one writer, and the other side reads it after a notification.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 import os
+import re
 import threading
 from typing import TYPE_CHECKING
 
 from ._candidacy import Candidacy, Config
 from ._errors import Error, Refused, Unavailable, is_retryable
+from ._host import RELOADER_LOOPS, main_thread_is_in
 from ._io_thread import log, submit
-from ._leadership import Leadership
+from ._leadership import Leadership, Lease
 from ._notify import Notifier, clock
 from ._ports import Ports, PortSelector
 
 if TYPE_CHECKING:
     from ._timer import KillTimer
 
-NOT_ITS_TURN = ("not_elected", "slot_taken")
-KEPT_OUT = ("duplicate", "banned")
+NOT_OUR_TURN = ("not_elected", "slot_taken")
+REJECTED = ("duplicate", "banned")
+# A development server starts its reloader within this many seconds of loading the application.
+RELOADER_WINDOW = 30
 
 
 class Runner:
-    def __init__(self, config: Config, ports: Ports, timeout: float = float("inf")) -> None:
+    def __init__(self, config: Config, ports: Ports, timeout: float = math.inf) -> None:
+        self.config = config
         self.thread = threading.get_ident()
         self.notifier = Notifier()
-        self.stopped = False
-        self._config, self._selector, self._give_up = config, PortSelector(ports), clock() + timeout
+        self.stopped = self.has_left = False
+        #: What a single attempt reports to the port.
+        self.result = {"result": "failed", "error": "the body did not start"}
+        self._selector = PortSelector(ports, sticky=config.single_attempt)
+        self._created = clock()
+        self._give_up = (config.wait_until or self._created) + timeout
         self._pid = os.getpid()
         self._offer: Leadership | None = None
-        self._returned: Leadership | None = None
         self._candidacy: Candidacy | None = None
         self._timer: KillTimer | None = None
         self._error: BaseException | None = None
-        self._begun = self._ended = self.has_left = False
+        self._started = self._ended = self._contested = False
+        # Whether an earlier PUT of this runner may still be registered, or may have taken the slot.
+        self._may_be_registered = self._may_have_slot = False
+        self._registered_until = 0.0
 
-    # The caller's side.
+    # Called by the application's thread or task.
 
-    def begin(self) -> None:
-        submit(self._contend())
-        self._begun = True
+    def start(self) -> None:
+        submit(self._run())
+        self._started = True
 
     def is_inherited(self) -> bool:
         return self._pid != os.getpid()
 
     def has_ended(self) -> bool:
-        return self._ended or not self._begun or self.is_inherited()
+        return self._ended or not self._started or self.is_inherited()
 
-    def has_news(self) -> bool:
-        return self.has_ended() or self._offer is not self._returned
+    def next(self) -> Leadership | None:
+        """Waits for the next leadership. Returns None at the end, or raises what caused the end."""
+        while not self.has_ended():
+            self.notifier.wait(self._is_ready)
+            if leadership := self._take():
+                return leadership
+        return self._raise_error()
 
-    def take(self) -> Leadership | None:
-        """The leadership on offer, if it is still good. Raises what has ended the run."""
-        if self.has_ended():
-            if self._error and not self.is_inherited():
-                raise self._error
-            return None
+    async def anext(self) -> Leadership | None:
+        while not self.has_ended():
+            await self.notifier.wait_async(self._is_ready)
+            if leadership := self._take():
+                return leadership
+        return self._raise_error()
+
+    def give_back(self, leadership: Leadership) -> None:
+        """Reports that the body has returned."""
+        leadership._lease.returned = True
+        leadership._lease.stop("application")
+
+    def stop(self) -> None:
+        """Tells the body to stop, and stops contending. Safe in any thread or signal handler."""
+        self.stopped = True
+        if offer := self._offer:
+            offer._lease.stop("application")
+        if not self.is_inherited():
+            self.notifier.notify()
+
+    def leave(self) -> None:
+        """Reports that no body runs or will run."""
+        self.has_left = True
+        if offer := self._offer:
+            self.give_back(offer)
+        self.stop()
+
+    def _is_ready(self) -> bool:
         offer = self._offer
-        if offer is None or offer is self._returned:
+        return self.has_ended() or (offer is not None and not offer._lease.taken)
+
+    def _take(self) -> Leadership | None:
+        offer = self._offer
+        if self.has_ended() or offer is None or offer._lease.taken:
             return None
-        log.info("leads %s with token %d", self._config.election, offer.token)
+        offer._lease.taken = True
+        log.info("leading %s with token %d", self.config.election, offer.token)
         if self.stopped or not offer.check():
             self.give_back(offer)
             return None
         return offer
 
-    def give_back(self, leadership: Leadership) -> None:
-        """Says that the body has returned."""
-        leadership._end()
-        self._returned = leadership
-        self._ring()
+    def _raise_error(self) -> Leadership | None:
+        if self._error and not self.is_inherited():
+            raise self._error
+        return None
 
-    def stop(self) -> None:
-        """Tells the body to stop, and contends no more. Any thread or signal handler may."""
-        self.stopped = True
-        if offer := self._offer:
-            offer._tell()
-        self._ring()
+    # The rest runs on the I/O thread.
 
-    def leave(self) -> None:
-        """Says that no body runs, or ever will."""
-        self.stopped = True
-        if offer := self._offer:
-            offer._end()
-        self.has_left = True
-        self._ring()
-
-    def _ring(self) -> None:
-        if not self.is_inherited():
-            self.notifier.notify()
-
-    # The engine's side.
-
-    async def _contend(self) -> None:
+    async def _run(self) -> None:
         try:
-            if self._config.kills:
-                from ._timer import KillTimer  # Only those who ask for it load ctypes.
+            if self.config.kill_on_overrun:
+                from ._timer import KillTimer  # Loads ctypes only if needed.
 
                 self._timer = KillTimer()
-            await self._try_in_turn()
+            while not self.stopped and await self._contend_once():
+                pass
         except Exception as error:
             self._error = error
         finally:
@@ -111,54 +136,80 @@ class Runner:
             if self._timer:
                 self._timer.close()
 
-    async def _try_in_turn(self) -> None:
-        # Whether an answer was lost, so that the candidate in the way may be this one.
-        unsure = False
-        while not self.stopped:
-            candidacy = self._candidacy = Candidacy(self._config, self._selector, self._changed)
-            try:
-                await self._serve(candidacy)
-                failure = candidacy.failure
-            finally:
-                await candidacy.leave()
-            if self.stopped:
-                return
-            if failure is None and candidacy.deadline:
-                self._selector.rewind()
-                continue
-            failure = failure or Unavailable(
-                f"{self._selector.port} gave no tenure with time to act"
+    async def _contend_once(self) -> bool:
+        """Runs one candidacy, and returns whether another should follow."""
+        config = self.config
+        candidacy = self._candidacy = Candidacy(config, self._selector, self._on_change)
+        try:
+            await self._offer_leases(candidacy)
+            failure = candidacy.failure
+            stranded = candidacy.is_stranded
+        finally:
+            await candidacy.leave(self.result if config.single_attempt else {})
+        if self.stopped:
+            return False
+        self._contested |= candidacy.accepted
+        self._may_have_slot |= candidacy.accepted
+        if candidacy.accepted:
+            self._registered_until = clock() + 2 * candidacy.ttl
+        if stranded:
+            failure = Unavailable(
+                f"{self._selector.port} holds the tenure of {config.election}, but no check has "
+                "confirmed it for a whole lease; is that address a load balancer?"
             )
-            code = failure.code if isinstance(failure, Refused) else None
-            if code in NOT_ITS_TURN and unsure and self._config.slot is not None:
-                raise Unavailable(
-                    f"it is not known whose slot {self._config.slot} of {self._config.election} is: "
-                    "an attempt whose answer was lost may have taken it; "
-                    "see whether another process has done the work"
-                )
-            if not self._config.waits and (
-                code in NOT_ITS_TURN or (code in KEPT_OUT and not unsure)
-            ):
-                self._selector.succeeded()
-                return
-            if not isinstance(failure, Error) or not is_retryable(failure):
-                raise failure
-            if clock() >= self._give_up:
-                raise Unavailable(
-                    f"it is not known whose turn it is in {self._config.election}: {failure}; "
-                    "see that a port runs and that its store answers"
-                )
-            unsure = unsure or candidacy.has_asked
-            pause = asyncio.ensure_future(self._selector.failed(failure))
-            pause.add_done_callback(lambda _: self.notifier.notify())
-            await self.notifier.wait_async(lambda: self.stopped or pause.done())  # noqa: B023
-            pause.cancel()
+            log.warning("%s Giving up the tenure", failure)
+            await self.notifier.wait_async(lambda: self.stopped, candidacy.ttl)
+        elif failure is None and candidacy.deadline:
+            self._selector.rewind()
+            return True
+        failure = failure or Unavailable(f"{self._selector.port} granted no time to act")
+        code = failure.code if isinstance(failure, Refused) else None
+        if config.single_attempt and self._is_skipped(code, failure):
+            self._selector.succeeded()
+            return False
+        if not isinstance(failure, Error) or not is_retryable(failure):
+            raise failure
+        if clock() >= self._give_up and self._selector.tried_enough:
+            raise Unavailable(
+                f"cannot tell whose turn it is in {config.election}: {failure}; "
+                "check that a port is running and can reach its store"
+            )
+        if candidacy.put_sent and code not in REJECTED:
+            self._may_be_registered = True
+            self._may_have_slot |= code != "no_quorum"
+        # After a port's crash, the candidate with our id is our own until its lease expires.
+        expected = code == "duplicate" and clock() < self._registered_until
+        backoff = asyncio.ensure_future(self._selector.failed(failure, expected))
+        backoff.add_done_callback(lambda _: self.notifier.notify())
+        await self.notifier.wait_async(lambda: self.stopped or backoff.done())
+        backoff.cancel()
+        return True
 
-    async def _serve(self, candidacy: Candidacy) -> None:
-        """Offers the tenure as often as it has time. Returns only while no body runs."""
+    def _is_skipped(self, code: str | None, failure: BaseException) -> bool:
+        """Whether a single attempt ends because it is another candidate's turn."""
+        election = self.config.election
+        slot = self.config.slot
+        if code in NOT_OUR_TURN and slot is not None and self._may_have_slot:
+            raise Unavailable(
+                f"cannot tell who took slot {slot} of {election}: an earlier request of this "
+                "process may have taken it; check whether another process has done the work"
+            )
+        taken = re.search(r"has taken (.*), which", str(failure)) if code == "slot_taken" else None
+        if taken and taken[1] != slot:
+            log.warning(
+                "skipping slot %s of %s: the later slot %s is already taken. If a wrong clock "
+                "caused that, run `tenure forget %s`",
+                *(slot, election, taken[1], election),
+            )
+        is_waiting = clock() < (self.config.wait_until or 0)
+        may_retry = self._may_be_registered or is_waiting
+        return code in NOT_OUR_TURN or (code in REJECTED and not may_retry)
+
+    async def _offer_leases(self, candidacy: Candidacy) -> None:
+        """Offers the tenure whenever it has time left. Returns only while no body runs."""
 
         def is_over() -> bool:
-            return self.stopped or not candidacy.goes_on
+            return self.stopped or not candidacy.is_active
 
         def has_time() -> bool:
             return candidacy.deadline - clock() > candidacy.stop_time
@@ -167,38 +218,64 @@ class Runner:
             await self.notifier.wait_async(lambda: is_over() or has_time())
             if is_over() or candidacy.token is None:
                 return
-            self._arm(candidacy)
-            offer = Leadership(candidacy.token, candidacy.deadline, candidacy.stop_time)
+            self._arm_timer(candidacy)
+            lease = Lease(candidacy.deadline, candidacy.stop_time, self.notifier)
+            offer = Leadership(candidacy.token, lease.deadline, lease.stop_time, lease)
+            offer.uncontested = not (self._contested or candidacy.queued)
             self._offer = offer
             self.notifier.notify()
-            await self._watch(offer)
+            await self._wait_for_body(offer, candidacy.ttl)
             if self._timer:
                 self._timer.set(0)
+            if lease.stepped_down:
+                return
 
-    async def _watch(self, offer: Leadership) -> None:
+    async def _wait_for_body(self, offer: Leadership, ttl: float) -> None:
+        lease = offer._lease
+        election = self.config.election
+        wait = self.notifier.wait_async
+
         def has_returned() -> bool:
-            return self._returned is offer or self.has_left
+            return lease.returned or self.has_left
 
-        while not has_returned():
-            # `check` tells the body when only the stop time is left.
-            left = offer.remaining() - offer._stop_time if offer.check() else None
-            await self.notifier.wait_async(has_returned, left)
-        offer._end()
+        if not await wait(lambda: has_returned() or lease.taken, max(self.config.hang, ttl)):
+            offer.step_down()
+            if not lease.taken:  # Read after the stop: a later `_take` rejects this offer.
+                log.warning("releasing %s: its event loop or thread is not running", election)
+                return self.give_back(offer)
+        await wait(lambda: has_returned() or lease.reason)
+        if not await wait(has_returned, ttl):
+            log.warning(
+                "the body for %s was told to stop %g s ago and is still running; it should call "
+                "check() or sleep() of its leadership",
+                *(election, ttl),
+            )
+            await wait(has_returned)
+        return self.give_back(offer)
 
-    def _changed(self) -> None:
-        """Passes on to a running body what the ports have said."""
-        offer, candidacy = self._offer, self._candidacy
-        if offer is None or offer is self._returned or candidacy is None or self.has_left:
+    def _on_change(self) -> None:
+        """Applies the state of the candidacy to the running body."""
+        is_starting = clock() - self._created < RELOADER_WINDOW
+        if is_starting and not self.stopped and main_thread_is_in(RELOADER_LOOPS):
+            log.info("not contending for %s in the parent of a reloader", self.config.election)
+            self.stop()
+        candidacy = self._candidacy
+        lease = self._offer._lease if self._offer else None
+        if lease is None or lease.returned or candidacy is None:
             self.notifier.notify()
         elif candidacy.lost:
-            offer._end()
+            lease.deadline = 0.0
+            lease.renewable = False
+            lease.stop("lost")
         else:
-            offer.check()  # What ran out while this process stood still stays over.
-            offer._deadline = candidacy.deadline
-            if not candidacy.goes_on:
-                offer._tell()
-            self._arm(candidacy)
+            lease.extend(candidacy.deadline)
+            self._arm_timer(candidacy)
+            if candidacy.failure or candidacy.is_stranded:
+                lease.renewable = False
+                lease.stop("disconnected")
+            elif candidacy.hand_over:
+                lease.stop("hand_over")
 
-    def _arm(self, candidacy: Candidacy) -> None:
+    def _arm_timer(self, candidacy: Candidacy) -> None:
         if self._timer:
             self._timer.set(candidacy.deadline - candidacy.stop_time / 10)

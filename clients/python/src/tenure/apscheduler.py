@@ -1,31 +1,43 @@
-"""The schedulers of APScheduler 3, running jobs only while they lead.
+"""The schedulers of APScheduler 3, which run jobs only while they lead.
 
-Each takes a campaign as its first argument, and is otherwise the class of the same name.
+Each takes a campaign as its first argument, and is otherwise the class of the same name. They
+override `_process_jobs` and `_lookup_executor`, and use `_jobstores`, `_jobstores_lock` and
+`_executors`: APScheduler has no public hook between finding a due job and running it.
 """
 
 from __future__ import annotations
 
 import asyncio
+import collections
 import contextlib
 import contextvars
+import logging
+import math
+import random
+import threading
+import time
 from collections.abc import Iterator
 from datetime import datetime, timezone
 from typing import Any
 
+from apscheduler import events
+from apscheduler.executors.base import MaxInstancesReachedError
 from apscheduler.executors.pool import ProcessPoolExecutor
 from apscheduler.jobstores.memory import MemoryJobStore
-from apscheduler.schedulers import asyncio as on_loop
+from apscheduler.schedulers import asyncio as asyncio_scheduler
 from apscheduler.schedulers import background, base, blocking
-from apscheduler.util import iscoroutinefunction_partial
+from apscheduler.triggers.interval import IntervalTrigger
 
-from ._campaign import Campaign
-from ._errors import Error
-from ._io_thread import log
-from ._leadership import Leadership
-from ._notify import Notifier
+from . import Campaign, Error, Leadership
 
 __all__ = ["AsyncIOScheduler", "BackgroundScheduler", "BlockingScheduler", "leadership"]
 
+log = logging.getLogger("tenure")
+# For jobs that other processes add to a shared store. Less than the default misfire_grace_time.
+STORE_POLL_INTERVAL = 0.5
+DRAIN_POLL_INTERVAL = 0.01
+JOB_OPTIONS = ("args", "kwargs", "id", "name", "misfire_grace_time", "coalesce", "max_instances")
+_IMPORTED_AT = time.time()
 _current: contextvars.ContextVar[Leadership] = contextvars.ContextVar("tenure.leadership")
 
 
@@ -33,65 +45,114 @@ def leadership() -> Leadership:
     """In a job: the leadership under which it runs, for its token and for further checks."""
     if found := _current.get(None):
         return found
-    raise Error("no job of a scheduler from tenure.apscheduler runs here; call this inside one")
+    raise Error("leadership() must be called in a job of a scheduler from tenure.apscheduler")
 
 
-class _Shift:
-    """The jobs that run under one leadership."""
+class _Tenure:
+    """One tenure of a scheduler, and the submitted jobs that must end before it is released."""
 
     def __init__(self, leadership: Leadership) -> None:
+        #: Replaced after each stall.
         self.leadership = leadership
         self.since = datetime.now(timezone.utc)
-        self.running: set[object] = set()
-        self.notifier = Notifier()
+        self.submissions: set[_Submission] = set()
+        self.prepared = self.ending = False
+        #: The scheduler has stopped, so nothing can be returned to a job store any more.
+        self.detached = False
 
-    @contextlib.contextmanager
-    def admit(self, job: object) -> Iterator[None]:
-        # Counted before the check: whoever finds no job after the stop can be sure of none to come.
-        self.running.add(job)
-        former = _current.set(self.leadership)
-        try:
-            if not self.leadership.check():
-                raise Error("the job was not started: this process has just ceased to lead")
-            yield
-        finally:
-            _current.reset(former)
-            self.running.discard(job)
-            self.notifier.notify()
+    def is_exclusive(self) -> bool:
+        """Whether no other process can lead yet, even if this one has been told to stop."""
+        return self.leadership.remaining() > self.leadership.stop_time
+
+    def admits_jobs(self) -> bool:
+        """Also true during a shutdown or hand-over, which drain the queue."""
+        return self.is_exclusive() and self.leadership.reason != "time_short"
 
 
-class _Job:
-    """A job as its executor sees it: the check comes last, after any wait in the executor."""
+class _Submission:
+    """The run times of a submitted job.
 
-    def __init__(self, job: Any, shift: _Shift) -> None:
-        def call(*args: Any, **options: Any) -> Any:
-            with shift.admit(object()):
-                return job.func(*args, **options)
+    An executor iterates over them and calls the job for each. That puts the leadership check
+    directly before the call, after any wait in the executor's queue.
+    """
 
-        async def call_async(*args: Any, **options: Any) -> Any:
-            with shift.admit(asyncio.current_task()):
-                return await job.func(*args, **options)
+    def __init__(self, scheduler: _Scheduler, tenure: _Tenure, job: Any, times: Any) -> None:
+        self.job = job
+        self.store = job._jobstore_alias
+        self.shared = not isinstance(scheduler._jobstores[self.store], MemoryJobStore)
+        self.is_final = job.trigger.get_next_fire_time(times[-1], times[-1]) is None
+        self.pending = collections.deque(times)
+        self.running = self.rejected = self.unsaved = False
+        self.task: asyncio.Task[Any] | None = None
+        #: Set once the job store has recorded these runs. Until then a crash would repeat them.
+        self.saved = threading.Event()
+        self._thread = threading.get_ident()
+        self._scheduler = scheduler
+        self._tenure = tenure
 
-        self._job = job
-        self.func = call_async if iscoroutinefunction_partial(job.func) else call
+    def __iter__(self) -> Iterator[datetime]:
+        if self.shared and threading.get_ident() != self._thread:
+            self.saved.wait()
+        with contextlib.suppress(RuntimeError):
+            self.task = asyncio.current_task()
+        # Set before the check: whoever sees no running job after a stop knows that none will start.
+        self.running = True
+        while self.pending and not self.rejected and self._tenure.admits_jobs():
+            try:
+                run_time = self.pending.popleft()
+            except IndexError:  # The scheduler has just taken the rest back.
+                break
+            previous = _current.set(self._tenure.leadership)
+            yield run_time
+            _current.reset(previous)
+        self.rejected = True
+        self.running = False
+        if self._tenure.detached:
+            self.drop("the scheduler has stopped")
+        elif self.pending:
+            self._scheduler._wake()
 
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._job, name)
+    def take_pending(self) -> list[datetime]:
+        """Takes from the right, so that a running executor keeps the earlier runs."""
+        taken: list[datetime] = []
+        with contextlib.suppress(IndexError):
+            while True:
+                taken.insert(0, self.pending.pop())
+        return taken
 
-    def __str__(self) -> str:
-        return str(self._job)
+    def drop(self, reason: object) -> None:
+        for run_time in self.take_pending():
+            log.warning('skipping job "%s" due at %s: %s', self.job.name, run_time, reason)
+
+    def is_done(self) -> bool:
+        return not self.pending and not self.running
 
 
 class _Executor:
-    def __init__(self, executor: Any, shift: _Shift) -> None:
-        self._executor, self._shift = executor, shift
+    """Passes a `_Submission` to the real executor in place of the run times."""
+
+    def __init__(self, scheduler: _Scheduler, executor: Any) -> None:
+        self._scheduler = scheduler
+        self._executor = executor
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._executor, name)
 
     def submit_job(self, job: Any, run_times: list[datetime]) -> None:
-        _refuse_processes(self._executor)
-        self._executor.submit_job(_Job(job, self._shift), run_times)
+        _reject_process_pool(self._executor)
+        submission = self._scheduler._track(job, run_times)
+        try:
+            self._executor.submit_job(job, submission)
+        except MaxInstancesReachedError:
+            submission.take_pending()  # APScheduler logs this skip.
+            raise
+        except Exception as error:
+            submission.rejected = True
+            self._scheduler._submit_error = error
+            raise
 
 
-def _refuse_processes(executor: object) -> None:
+def _reject_process_pool(executor: object) -> None:
     if isinstance(executor, ProcessPoolExecutor):
         raise Error(
             "a job in a ProcessPoolExecutor cannot check its parent's leadership; use threads, "
@@ -99,67 +160,277 @@ def _refuse_processes(executor: object) -> None:
         )
 
 
+class _AlignedInterval(IntervalTrigger):  # type: ignore[misc]
+    """Fires at multiples of the interval after `start_date`, whenever the previous run was."""
+
+    def get_next_fire_time(self, previous: datetime | None, now: datetime) -> Any:
+        start = self.start_date.timestamp()
+        earliest = previous.timestamp() + 0.001 if previous else now.timestamp()
+        count = max(0, math.ceil((earliest - start) / self.interval_length))
+        due = start + count * self.interval_length + random.uniform(0, self.jitter or 0)
+        has_ended = self.end_date and due > self.end_date.timestamp()
+        return None if has_ended else datetime.fromtimestamp(due, self.timezone)
+
+
+def _align(job: Any) -> None:
+    """Gives an interval job the same run times in all processes."""
+    old = job.trigger
+    length = old.interval.total_seconds()
+    start = old.start_date.timestamp()
+    # A fraction of a second shows that a time comes from this process's clock.
+    if old.start_date.microsecond:
+        start -= start % length
+    trigger = _AlignedInterval(
+        seconds=length,
+        start_date=datetime.fromtimestamp(start, old.timezone),
+        end_date=old.end_date,
+        timezone=old.timezone,
+        jitter=old.jitter,
+    )
+    first = job.next_run_time
+    # A first run within less than one interval was asked for explicitly, and stays.
+    if first and first.microsecond and first.timestamp() - length >= _IMPORTED_AT:
+        earliest = max(time.time(), first.timestamp() - length - (old.jitter or 0))
+        now = datetime.fromtimestamp(earliest, timezone.utc)
+        first = trigger.get_next_fire_time(None, now) or first
+    job.modify(trigger=trigger, next_run_time=first)
+
+
+def _max_jitter(trigger: Any) -> float:
+    nested = map(_max_jitter, getattr(trigger, "triggers", ()))
+    return (getattr(trigger, "jitter", None) or 0.0) + max(nested, default=0.0)
+
+
 class _Scheduler(base.BaseScheduler):  # type: ignore[misc]
     def __init__(self, campaign: Campaign, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
-        self._model = self._campaign = campaign
-        self._shift: _Shift | None = None
-        # The one under which `_process_jobs` last looked for jobs.
-        self._served: _Shift
+        self._template = campaign
+        self._campaign = campaign.copy()
+        self._tenure: _Tenure | None = None
+        self._submitting_under: _Tenure
+        self._last_submission: _Submission | None = None
+        self._submit_error: Exception | None = None
+        self._last_token: int | None = None
+        self._failing_since: float | None = None
+        self._retry_at = 0.0
+        self._returning_runs = False
+        # Jobs in memory: when those that are not yet aligned changed, and which were due by then.
+        self._changed_jobs: dict[tuple[str, str], float] = {}
+        self._immediate_jobs: set[str] = set()
+        self.add_listener(self._on_job_change, events.EVENT_JOB_ADDED | events.EVENT_JOB_MODIFIED)
+        self.add_listener(self._on_start, events.EVENT_SCHEDULER_STARTED)
 
     def start(self, *args: Any, **options: Any) -> None:
-        if not self.running:
-            for executor in self._executors.values():
-                _refuse_processes(executor)
-            self._campaign = self._model._fresh()
-            self._campaign.start(self._lead)
+        for executor in self._executors.values():
+            _reject_process_pool(executor)
+        was_running = self.running
         try:
             super().start(*args, **options)
         except BaseException:
-            if not self.running:
-                self._campaign.close(wait=False)
+            if not was_running:  # Such as Ctrl-C in a BlockingScheduler.
+                self._detach()
             raise
 
+    def pause(self) -> None:
+        """A paused scheduler does not contend, so another process takes over."""
+        super().pause()
+        self._campaign.close(wait=False)
+
+    def resume(self) -> None:
+        was_paused = self.state == base.STATE_PAUSED
+        super().resume()
+        if was_paused:
+            self._on_start(None)
+
     def shutdown(self, wait: bool = True) -> None:
-        """Leadership is released when the running jobs have ended."""
+        """Returns queued jobs to a shared store, and releases when the other jobs have ended."""
+        self._detach()
         self._campaign.close(wait and _current.get(None) is None)  # A job cannot wait for itself.
         super().shutdown(wait)
 
+    def _on_start(self, _event: object) -> None:
+        if self.state == base.STATE_RUNNING:
+            self._campaign = self._template.copy().start(self._lead)
+
+    def _on_job_change(self, event: Any) -> None:
+        if isinstance(self._jobstores.get(event.jobstore), MemoryJobStore):
+            self._changed_jobs[event.job_id, event.jobstore] = time.time()
+
+    def _wake(self) -> None:
+        # An AsyncIOScheduler raises these if it or its loop stops at the same moment.
+        with contextlib.suppress(AttributeError, RuntimeError):
+            if self.running:
+                self.wakeup()
+
     def _lead(self, leadership: Leadership) -> Any:
-        shift = self._begin(leadership)
-        leadership.sleep()
-        shift.notifier.wait(lambda: not shift.running)
+        tenure = self._tenure = _Tenure(leadership)
+        while resumed := tenure.leadership.resume():
+            tenure.leadership = resumed
+            self._wake()
+            resumed.sleep()
+        tenure.ending = True
+        self._wake()
+        while self._is_busy(tenure):
+            time.sleep(DRAIN_POLL_INTERVAL)
 
-    def _begin(self, leadership: Leadership) -> _Shift:
-        shift = self._shift = _Shift(leadership)
-        if self.running:  # Else `start` is about to wake it.
-            self.wakeup()
-        return shift
+    def _is_busy(self, tenure: _Tenure) -> bool:
+        # In this order: runs leave their submission before they are back in their store.
+        return not all(map(_Submission.is_done, tenure.submissions.copy())) or self._returning_runs
 
-    def _process_jobs(self) -> Any:
-        shift = self._shift
-        if shift is None or not shift.leadership.check():
-            return None  # Until the next tenure wakes it. A shared job store stays untouched.
-        if not hasattr(self, "_served") or self._served.leadership.token != shift.leadership.token:
-            self._skip_the_past(shift.since)
-        self._served = shift
-        return super()._process_jobs()
+    def _detach(self) -> None:
+        with self._jobstores_lock:
+            self._campaign.close(wait=False)
+            # Set only if a signal handler has interrupted `_process_jobs`: let that job run.
+            interrupted = self._last_submission
+            if interrupted:
+                interrupted.shared = False
+                interrupted.saved.set()
+            if tenure := self._tenure:
+                tenure.ending = tenure.detached = True
+                self._return_runs(tenure)
 
     def _lookup_executor(self, alias: str) -> _Executor:
-        return _Executor(super()._lookup_executor(alias), self._served)
+        return _Executor(self, super()._lookup_executor(alias))
 
-    def _skip_the_past(self, since: datetime) -> None:
-        """A store in memory does not know what other leaders have run, and would run it again."""
+    def _track(self, job: Any, run_times: list[datetime]) -> _Submission:
+        if self._last_submission:  # APScheduler updates each job before it submits the next.
+            self._last_submission.saved.set()
+        tenure = self._submitting_under
+        self._last_submission = _Submission(self, tenure, job, run_times)
+        tenure.submissions.add(self._last_submission)
+        return self._last_submission
+
+    def _process_jobs(self) -> float | None:
+        """Returns the seconds until the next call, or None to wait for `wakeup`."""
         with self._jobstores_lock:
-            own = [it for it, store in self._jobstores.items() if isinstance(store, MemoryJobStore)]
-            for job in [job for alias in own for job in self.get_jobs(alias)]:
-                if job.next_run_time and job.next_run_time < since:
-                    time = job.trigger.get_next_fire_time(None, since.astimezone(self.timezone))
-                    if time and time >= since:
-                        job.modify(next_run_time=time)
-                    else:
-                        log.warning("the job %s is dropped: it was due before this tenure", job)
-                        job.remove()
+            tenure = self._tenure
+            try:
+                self._prepare_changed_jobs()
+                if tenure is None or not self.running:
+                    return None
+                if not tenure.ending and (delay := self._retry_at - time.monotonic()) > 0:
+                    return delay
+                self._return_runs(tenure)
+                if tenure.ending or not tenure.leadership.check():
+                    return None
+                return self._submit_due_jobs(tenure)
+            except Exception as error:  # APScheduler's thread would end, and this process lead on.
+                self._retry_at = time.monotonic() + self.jobstore_retry_interval
+                return self._on_failure(error)
+
+    def _submit_due_jobs(self, tenure: _Tenure) -> float | None:
+        if not tenure.prepared and tenure.leadership.token != self._last_token:
+            self._skip_past_runs(tenure)
+        tenure.prepared = True
+        self._last_token = tenure.leadership.token
+        self._submitting_under = tenure
+        self._submit_error = None
+        try:
+            delay: float | None = super()._process_jobs()
+        except Exception:
+            if self._last_submission and self._last_submission.shared:
+                self._last_submission.unsaved = self._last_submission.rejected = True
+            raise
+        finally:
+            if self._last_submission:
+                self._last_submission.saved.set()
+            self._last_submission = None
+        if self._submit_error:
+            raise self._submit_error
+        stores = self._jobstores.values()
+        if shared := [store for store in stores if not isinstance(store, MemoryJobStore)]:
+            try:
+                for store in shared:
+                    store.get_next_run_time()  # APScheduler only logs a store that fails to read.
+            except Exception as error:
+                retry_delay = self._on_failure(error)
+                return retry_delay if delay is None else min(delay, retry_delay)
+            delay = STORE_POLL_INTERVAL if delay is None else min(delay, STORE_POLL_INTERVAL)
+        self._failing_since = None
+        return delay
+
+    def _on_failure(self, error: Exception) -> float:
+        """Steps down if the retry has failed too: another process may be healthy."""
+        interval: float = self.jobstore_retry_interval
+        log.error("the scheduler failed: %s; retrying in %g s", error, interval, exc_info=error)
+        if self._failing_since is None:
+            self._failing_since = time.monotonic()
+        elif self._tenure and time.monotonic() - self._failing_since >= interval:
+            log.error("stepping down in %s: the scheduler keeps failing", self._campaign.election)
+            self._failing_since = None
+            self._tenure.leadership.step_down()
+        return interval
+
+    def _return_runs(self, tenure: _Tenure) -> None:
+        """Puts runs that cannot start here back into their stores, which took them as done."""
+        self._returning_runs = True
+        try:
+            for submission in tenure.submissions.copy():
+                if submission.is_done():
+                    tenure.submissions.discard(submission)
+                elif tenure.ending and (submission.rejected or submission.shared):
+                    try:
+                        self._return_run(tenure, submission)
+                    except Exception as error:
+                        submission.drop(f"the job store failed: {error}")
+                elif submission.rejected and tenure.leadership.check():
+                    self._return_run(tenure, submission)
+        finally:
+            self._returning_runs = False
+
+    def _return_run(self, tenure: _Tenure, submission: _Submission) -> None:
+        job = submission.job
+        # Once another process may lead, moving a job back could repeat that process's runs.
+        if not (tenure.is_exclusive() or (submission.is_final and not submission.unsaved)):
+            return submission.drop("leadership was lost before it started")
+        if not (times := submission.take_pending()):
+            return None
+        try:
+            stored = self.get_job(job.id, submission.store)
+            if stored and stored.next_run_time:
+                stored.modify(next_run_time=min(times[0], stored.next_run_time))
+                times = []
+            elif not stored and submission.is_final:
+                options = {name: getattr(job, name) for name in JOB_OPTIONS}
+                options.update(jobstore=submission.store, executor=job.executor)
+                self.add_job(job.func, job.trigger, next_run_time=times[0], **options)
+                times = []
+        finally:
+            submission.pending.extend(times)
+        return submission.drop("it was paused or removed")
+
+    def _prepare_changed_jobs(self) -> None:
+        while self._changed_jobs and self.running:
+            key, changed_at = self._changed_jobs.popitem()
+            if job := self.get_job(*key):
+                is_due = job.next_run_time and job.next_run_time.timestamp() <= changed_at
+                if is_due and self._last_token is None:
+                    self._immediate_jobs.add(job.id)
+                if type(job.trigger) is IntervalTrigger:
+                    _align(job)
+
+    def _skip_past_runs(self, tenure: _Tenure) -> None:
+        """A store in memory does not know what other leaders have run, and would run it again."""
+        since = tenure.since.astimezone(self.timezone)
+        keep = self._immediate_jobs if tenure.leadership.uncontested else set()
+        self._immediate_jobs = set()
+        for alias, store in self._jobstores.items():
+            for job in self.get_jobs(alias) if isinstance(store, MemoryJobStore) else ():
+                due = job.next_run_time
+                if not due or job.id in keep:
+                    continue
+                # With jitter, the previous leader may have drawn an earlier time for the same run.
+                if due.timestamp() - _max_jitter(job.trigger) >= since.timestamp():
+                    continue
+                log.warning(
+                    'skipping the runs of job "%s" from %s to %s: this process was not the leader',
+                    *(job.name, min(due, since), max(due, since)),
+                )
+                following = job.trigger.get_next_fire_time(None, since)
+                if following and following.timestamp() >= since.timestamp():
+                    job.modify(next_run_time=following)
+                else:
+                    job.remove()
 
 
 class BackgroundScheduler(_Scheduler, background.BackgroundScheduler):  # type: ignore[misc]
@@ -170,27 +441,43 @@ class BlockingScheduler(_Scheduler, blocking.BlockingScheduler):  # type: ignore
     """Runs in the caller of `start`."""
 
 
-class AsyncIOScheduler(_Scheduler, on_loop.AsyncIOScheduler):  # type: ignore[misc]
+class AsyncIOScheduler(_Scheduler, asyncio_scheduler.AsyncIOScheduler):  # type: ignore[misc]
     """Runs on an event loop. Jobs that are coroutines are cancelled when they should stop."""
 
     def shutdown(self, wait: bool = True) -> None:
         super().shutdown(wait=False)  # As in APScheduler: it must not block the loop.
+        for submission in self._tenure.submissions.copy() if self._tenure else ():
+            submission.drop("the scheduler has stopped")  # Its executor cancels what is queued.
 
     async def aclose(self) -> None:
         """Shuts down, and waits until the running jobs have ended and leadership is released."""
+        self._detach()
         await self._campaign.aclose()
         if self.running:
             self.shutdown()
 
     async def _lead(self, leadership: Leadership) -> None:
-        shift = self._begin(leadership)
-        try:
-            await asyncio.Event().wait()
-        finally:
-            leadership._tell()  # The cancellation may have been another's.
-            for job in shift.running.copy():
-                if isinstance(job, asyncio.Task):
-                    job.cancel()
-            while shift.running:
-                with contextlib.suppress(asyncio.CancelledError):
-                    await shift.notifier.wait_async(lambda: not shift.running)
+        tenure = self._tenure = _Tenure(leadership)
+        while True:
+            self._wake()
+            with contextlib.suppress(asyncio.CancelledError):
+                # The campaign cancels this task at the first stop only.
+                is_first = tenure.leadership is leadership
+                await (asyncio.Event().wait() if is_first else tenure.leadership.asleep())
+            if tenure.leadership.check():  # Cancelled from outside, as at the end of asyncio.run.
+                self._detach()
+            for submission in tenure.submissions.copy():
+                if submission.task:
+                    submission.task.cancel()
+            try:
+                resumed = await tenure.leadership.aresume()
+            except asyncio.CancelledError:
+                resumed = None
+            if not resumed:
+                break
+            tenure.leadership = resumed
+        tenure.ending = True
+        self._wake()
+        while self._is_busy(tenure):
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.sleep(DRAIN_POLL_INTERVAL)

@@ -6,13 +6,13 @@ import contextlib
 from collections.abc import AsyncIterator
 from typing import Callable
 
-from ._campaign import Body, Campaign
+from . import Campaign, Leadership
 
 __all__ = ["lifespan"]
 
 
 def lifespan(
-    campaign: Campaign, body: Body
+    campaign: Campaign, body: Callable[[Leadership], object]
 ) -> Callable[[object], contextlib.AbstractAsyncContextManager[None]]:
     """Contends while the application serves. At shutdown it waits for the body, then releases.
 
@@ -22,8 +22,8 @@ def lifespan(
     @contextlib.asynccontextmanager
     async def contend(_app: object) -> AsyncIterator[None]:
         # Not `campaign` itself, which would stay closed: tests start an application many times.
-        async with campaign._fresh() as fresh:
-            fresh.start(body)
+        async with campaign.copy() as copy:
+            copy.start(body)
             yield
 
     return contend

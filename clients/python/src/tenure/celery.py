@@ -2,123 +2,288 @@
 
 from __future__ import annotations
 
+import contextlib
+import hashlib
+import logging
+import queue
+import re
+import signal
+import threading
 import time
-from datetime import timedelta
+from collections.abc import Iterator
+from datetime import datetime, timezone
 from typing import Any
 
 from celery import beat, schedules
 from celery.utils.imports import load_extension_class_names, symbol_by_name
+from celery.utils.time import maybe_make_aware
+from kombu.exceptions import OperationalError
 
-from ._campaign import Campaign
-from ._io_thread import log
-from ._leadership import Leadership
-from ._notify import clock
-from ._runner import Runner
+from . import Campaign, Leadership
 
 __all__ = ["Scheduler"]
 
-# Beat looks between two ticks whether it should stop, and takes them as a sign of life.
-LONGEST_TICK = 1.0
+log = logging.getLogger("tenure")
+# Between ticks, beat checks whether it should stop and records that it is alive.
+MAX_TICK_INTERVAL = 1.0
+
+
+class _Abort(BaseException):
+    """Ends a tick without sending. Not an `Exception`, which schedulers log and ignore."""
+
+
+class _Guard(beat.Scheduler):  # type: ignore[misc]
+    """Mixed into the real scheduler: sends only while leading, and records only what was sent."""
+
+    leadership: Leadership
+    #: Whether other beats read what this scheduler stores.
+    shared = False
+    unsent = sync_requested = False
+
+    def is_due(self, entry: Any) -> Any:
+        due, delay = super().is_due(entry)
+        if due and not self.shared and (interval := _interval(entry)):
+            delay = interval - _now(entry) % interval
+        return due, delay
+
+    def reserve(self, entry: Any) -> Any:
+        if not self.leadership.check():
+            raise _Abort
+        self.unsent = True
+        reserved = super().reserve(entry)
+        if not self.shared and _interval(entry):
+            reserved.last_run_at = _last_tick(entry, _now(entry))
+        return reserved
+
+    def apply_async(self, entry: Any, *args: Any, **options: Any) -> Any:
+        # After `reserve`, a hand-over waits for this task; only a stall can end the lease here.
+        if self.leadership.remaining() <= self.leadership.stop_time:
+            log.warning("%s is not sent: this beat is no longer the leader", entry.name)
+            raise _Abort
+        try:
+            result = super().apply_async(entry, *args, **options)
+        except Exception as error:
+            if isinstance(error.__context__ or error, OperationalError):
+                log.error("%s is not sent: %s", entry.name, error)
+                raise _Abort from error
+            self._record()  # As in Celery: a task that can never be sent must not block the rest.
+            raise
+        self._record()
+        return result
+
+    def _record(self) -> None:
+        self.unsent = False
+        if self.shared or self.sync_requested:  # Or a successor repeats all since the last sync.
+            self.sync()
+
+    def sync(self) -> None:
+        self.sync_requested = self.unsent
+        if not self.unsent:
+            super().sync()
 
 
 class Scheduler(beat.Scheduler):  # type: ignore[misc]
     """Reads three settings of the application.
 
-    tenure_scheduler: The scheduler to run, as for -S; Celery's own by default.
+    tenure_scheduler: The scheduler to run, as for -S; `beat_scheduler` by default.
     tenure_election: `beat-NAME` by default, with the name of the application.
     tenure_options: Options of `tenure.campaign`.
-
-    A tenure spans many ticks of beat's own loop, so there is no body to hand to `Campaign.lead`.
     """
+
+    #: Turns off RedBeat's lock. The election replaces it, and does not outlast a crash by minutes.
+    lock_key = None
 
     def __init__(self, app: Any, lazy: bool = False, **options: Any) -> None:
         super().__init__(app, lazy=True, **options)
         aliases = dict(load_extension_class_names("celery.beat_schedulers"))
-        name = app.conf.get("tenure_scheduler") or "celery.beat:PersistentScheduler"
-        self._kind, self._options = symbol_by_name(name, aliases=aliases), options
-        election = app.conf.get("tenure_election") or f"beat-{app.main}"
-        self._campaign = Campaign(election, **(app.conf.get("tenure_options") or {}))
-        self._run: Runner | None = None
+        name = app.conf.get("tenure_scheduler") or app.conf.beat_scheduler
+        inner_class = symbol_by_name(name, aliases=aliases)
+        if issubclass(inner_class, Scheduler):
+            inner_class = beat.PersistentScheduler
+        has_own_file = issubclass(inner_class, beat.PersistentScheduler)
+        shared = not has_own_file and inner_class is not beat.Scheduler
+        self._inner_class = type(inner_class.__name__, (_Guard, inner_class), {"shared": shared})
+        self._options = options
+        election = app.conf.get("tenure_election") or _election_name(app.main)
+        if not (app.main or app.conf.get("tenure_election") or lazy):
+            log.warning(
+                "this Celery application has no name, so it shares the election %s with all other "
+                "unnamed ones, and only one of them sends tasks; set tenure_election",
+                election,
+            )
+        self._template = Campaign(election, **(app.conf.get("tenure_options") or {}))
+        self._campaign: Campaign | None = None
+        # A tenure spans many ticks of beat's loop, so a thread holds it and passes it on.
+        self._offers: queue.SimpleQueue[Leadership | Exception] = queue.SimpleQueue()
+        self._returns: queue.SimpleQueue[None] = queue.SimpleQueue()
         self._leadership: Leadership | None = None
         self._inner: Any = None
         self._token: int | None = None
-        self._next_tick = 0.0
-        self._ticks = False
+        self._next_tick = self._probe_delay = 0.0
+        self._standby_since = time.time()
+        self._in_tick = False
 
     @property
     def info(self) -> str:
-        return f"    . leads {self._campaign._config.election} for {self._kind.__name__}"
+        return f"    . election -> {self._template.election}, for {self._inner_class.__name__}"
 
     def tick(self) -> float:
         try:
-            self._ticks = True
+            self._in_tick = True
             if self._leadership:
                 self._work(self._leadership)
+            elif self._campaign:
+                self._wait_for_election()
             else:
-                self._wait()
+                self._contend_if_broker_is_up()
         finally:
-            self._ticks = False
-        return 0  # It has slept here, where a hand-over wakes it.
+            self._in_tick = False
+        return 0  # The tick has slept, so that a hand-over could wake it.
 
     def close(self) -> None:
-        # Beat's signal handler calls this in the middle of a tick, perhaps of a sending. It then
-        # raises SystemExit, and beat calls this once more.
-        if self._ticks or not self._run:
+        # Beat's signal handler calls this in the middle of a tick and raises SystemExit, after
+        # which beat calls it again.
+        if not self._in_tick:
+            self._withdraw()
+
+    def _contend_if_broker_is_up(self) -> None:
+        if (delay := self._next_tick - time.monotonic()) > 0:
+            time.sleep(min(delay, MAX_TICK_INTERVAL))
             return
+        with self.app.connection_for_write() as connection:
+            if not self._connect(connection):
+                return
+        self._offers = queue.SimpleQueue()
+        self._returns = queue.SimpleQueue()
+        self._campaign = self._template.copy()
+        args = (self._campaign, self._offers, self._returns)
+        threading.Thread(target=_hold, args=args, name="tenure-beat", daemon=True).start()
+
+    def _connect(self, connection: Any) -> bool:
+        try:
+            connection.ensure_connection(max_retries=1, interval_start=0, interval_step=0)
+        except OperationalError as error:
+            self._probe_delay = min(self._probe_delay + 1, 10)
+            self._next_tick = time.monotonic() + self._probe_delay
+            log.error("Connection error: %s. Not contending until the broker is back", error)
+            return False
+        self._probe_delay = 0
+        return True
+
+    def _wait_for_election(self) -> None:
+        with contextlib.suppress(queue.Empty):
+            offer = self._offers.get(timeout=MAX_TICK_INTERVAL)
+            if isinstance(offer, Exception):
+                raise offer
+            self._leadership = offer
+            self._next_tick = 0.0
+
+    def _work(self, leadership: Leadership) -> None:
+        if not leadership.sleep(min(self._next_tick - time.monotonic(), MAX_TICK_INTERVAL)):
+            self._close_inner()
+            self._returns.put(None)
+        elif self._inner is None:
+            self._open_inner(leadership)
+        elif time.monotonic() >= self._next_tick:
+            try:
+                with _deferred_signals():
+                    self._next_tick = (self._inner.tick() or 0) + time.monotonic()
+            except _Abort as abort:
+                if abort.__cause__:
+                    self._withdraw()
+
+    def _open_inner(self, leadership: Leadership) -> None:
+        """Opens it for each tenure, so that it reads what the previous leader has stored."""
+        inner = self._inner = self._inner_class(app=self.app, **self._options)
+        inner.leadership = leadership
+        if hasattr(inner, "lock_key"):
+            inner.lock_key = None
+        has_state = leadership.token == self._token and isinstance(inner, beat.PersistentScheduler)
+        if not (inner.shared or has_state):
+            self._skip_past_runs(inner)
+        self._token = leadership.token
+        # Otherwise the first task would wait for the broker for minutes, while this beat leads.
+        if not self._connect(inner.connection):
+            self._withdraw()
+
+    def _skip_past_runs(self, inner: Any) -> None:
+        """A beat's own file does not know what other beats have sent, and would send it again."""
+        for entry in inner.schedule.values():
+            since = min(maybe_make_aware(entry.last_run_at).timestamp(), self._standby_since)
+            entry.last_run_at = _last_tick(entry, since)
+            now = _now(entry)
+            if entry.is_due()[0]:
+                log.warning(
+                    "skipping the runs of %s from %s to %s: this beat was not the leader",
+                    *(entry.name, entry.last_run_at, datetime.fromtimestamp(now, timezone.utc)),
+                )
+            entry.last_run_at = _last_tick(entry, now)
+
+    def _close_inner(self) -> None:
+        inner = self._inner
+        self._inner = self._leadership = None
+        if inner is not None:
+            self._standby_since = time.time()
+            inner.close()
+
+    def _withdraw(self) -> None:
         try:
             self._close_inner()
         finally:
-            self._run.leave()
-            self._run.notifier.wait(self._run.has_ended)
-
-    def _wait(self) -> None:
-        if self._run is None:
-            self._run = Runner(self._campaign._config, resolve_ports(self._campaign._at))
-            self._run.begin()
-        self._run.notifier.wait(self._run.has_news, LONGEST_TICK)
-        self._leadership = self._run.take()
-
-    def _work(self, leadership: Leadership) -> None:
-        if not leadership.sleep(min(self._next_tick - clock(), LONGEST_TICK)):
-            self._close_inner()
-            self._leadership = None
-            if self._run:
-                self._run.give_back(leadership)
-        elif self._inner is None:
-            self._open_inner(leadership)
-        elif clock() >= self._next_tick:
-            self._next_tick = (self._inner.tick() or 0) + clock()
-            if self._inner.should_sync():
-                self._inner._do_sync()
-
-    def _open_inner(self, leadership: Leadership) -> None:
-        """Anew for each tenure, so that it reads what the former leader has stored."""
-        inner = self._inner = self._kind(app=self.app, **self._options)
-        if not isinstance(inner, beat.PersistentScheduler) and type(inner) is not beat.Scheduler:
-            inner.sync_every_tasks = 1  # Or a successor repeats all since the last sync.
-        elif leadership.token != self._token:
-            _skip_the_past(inner)
-        self._token = leadership.token
-        send = inner.apply_async
-
-        def send_if_leading(entry: Any, *args: Any, **options: Any) -> Any:
-            if leadership.check():
-                return send(entry, *args, **options)
-            log.warning("%s is not sent: this beat leads no more", entry.name)
-            return None
-
-        inner.apply_async = send_if_leading
-
-    def _close_inner(self) -> None:
-        inner, self._inner, self._next_tick = self._inner, None, 0.0
-        if inner is not None:
-            inner.close()
+            if campaign := self._campaign:
+                self._campaign = None
+                campaign.close(wait=False)
+                self._returns.put(None)
+                campaign.close()
 
 
-def _skip_the_past(scheduler: Any) -> None:
-    """A beat's own file does not know what other beats have sent, and would send it again."""
-    for entry in scheduler.schedule.values():
-        entry.last_run_at = entry.default_now()
-        if type(entry.schedule) is schedules.schedule and entry.schedule.seconds > 0:
-            # Intervals count from 1970 on every beat: else frequent take-overs starve long ones.
-            entry.last_run_at -= timedelta(seconds=time.time() % entry.schedule.seconds)
+def _hold(campaign: Campaign, offers: Any, returns: Any) -> None:
+    def body(leadership: Leadership) -> None:
+        offers.put(leadership)
+        returns.get()
+
+    try:
+        campaign.lead(body)
+    except Exception as error:
+        offers.put(error)
+
+
+@contextlib.contextmanager
+def _deferred_signals() -> Iterator[None]:
+    """Beat exits in its signal handler. Between sending and recording, that would repeat a task."""
+    received: list[int] = []
+    previous = {}
+    if threading.current_thread() is threading.main_thread():
+        for number in (signal.SIGTERM, signal.SIGINT):
+            previous[number] = signal.signal(number, lambda signum, _: received.append(signum))
+    try:
+        yield
+    finally:
+        for number, handler in previous.items():
+            signal.signal(number, handler)
+        if received:
+            signal.raise_signal(received[0])
+
+
+def _election_name(app_name: str | None) -> str:
+    name = f"beat-{app_name}"
+    valid = re.sub(r"[^A-Za-z0-9._:/@-]", "_", name)[:255]
+    if valid == name:
+        return name
+    return f"{valid[:200]}-{hashlib.sha256(name.encode()).hexdigest()[:16]}"
+
+
+def _interval(entry: Any) -> float:
+    is_plain = type(entry.schedule) is schedules.schedule and not entry.schedule.relative
+    return float(entry.schedule.seconds) if is_plain else 0.0
+
+
+def _now(entry: Any) -> float:
+    return float(maybe_make_aware(entry.default_now()).timestamp())
+
+
+def _last_tick(entry: Any, timestamp: float) -> datetime:
+    """Intervals count from 1970 on every beat, in UTC, which has no daylight saving time."""
+    if interval := _interval(entry):
+        return datetime.fromtimestamp(timestamp - timestamp % interval, timezone.utc)
+    return datetime.fromtimestamp(timestamp, entry.default_now().tzinfo or timezone.utc)

@@ -11,9 +11,7 @@ from django.conf import settings
 from django.core.management.base import BaseCommand, CommandError
 from django.db import close_old_connections
 
-from ._campaign import Campaign
-from ._errors import Error
-from ._leadership import Leadership
+from . import Campaign, Error, Leadership
 
 __all__ = ["LeaderCommand"]
 
@@ -39,18 +37,18 @@ class LeaderCommand(BaseCommand):  # type: ignore[misc]
 
     def handle(self, *args: Any, **options: Any) -> str | None:
         def body(leadership: Leadership) -> str | None:
-            close_old_connections()  # The wait may have outlasted them.
+            close_old_connections()  # They may have timed out during the wait.
             return self.lead(leadership, *args, **options)
 
-        takes_signals = threading.current_thread() is threading.main_thread()
-        before = signal.getsignal(signal.SIGTERM)
+        on_main_thread = threading.current_thread() is threading.main_thread()
+        previous_handler = signal.getsignal(signal.SIGTERM)
         try:
             campaign = Campaign(options["election"], **getattr(settings, "TENURE", {}))
-            if takes_signals:
-                signal.signal(signal.SIGTERM, lambda *_: campaign.close())
+            if on_main_thread:
+                signal.signal(signal.SIGTERM, lambda *_: campaign.close(wait=False))
             return campaign.lead(body)
         except Error as error:
             raise CommandError(str(error)) from error
         finally:
-            if takes_signals:
-                signal.signal(signal.SIGTERM, before)
+            if on_main_thread:
+                signal.signal(signal.SIGTERM, previous_handler)

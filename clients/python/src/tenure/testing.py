@@ -89,7 +89,7 @@ class _Stream:
         self._election = election
         if method == "PUT":
             self.id = rest[1]
-            election.enter(self)
+            await election.enter(self)
         elif rest == ["events"]:
             election.observers.append(self)
             self.send_event(election.view("now"))
@@ -134,18 +134,22 @@ class _Election:
     def candidate(self, name: str) -> _Stream | None:
         return next((s for s in (self.leader, *self.waiting) if s and s.id == name), None)
 
-    def enter(self, stream: _Stream) -> None:
+    async def enter(self, stream: _Stream) -> None:
         if self.candidate(stream.id):
             what = f"{stream.id} contends for {self.name} already; give each campaign its own id"
             raise Refused(what, "duplicate")
         slot = stream.query.get("slot")
-        if self.leader and (slot is not None or "wait_ms" in stream.query):
+        give_up = clock() + int(stream.query.get("wait_ms", 0)) / 1000
+        while self.leader and clock() < give_up:
+            await asyncio.sleep(0.01)
+        if self.leader and "wait_ms" in stream.query:
             raise Refused("another candidate leads", "not_elected")
         if slot is not None:
             if self.slot is not None and self.slot >= slot.encode():
                 raise Refused("the slot is taken", "slot_taken")
             self.slot = slot.encode()
-        stream.send("contends", ttl_ms=int(stream.query["ttl_ms"]))
+        position = len(self.waiting) if self.leader else None
+        stream.send("contends", ttl_ms=int(stream.query["ttl_ms"]), position=position)
         self.waiting.append(stream)
         self._elect()
 
