@@ -1,11 +1,11 @@
 /** The one rule: a body is told to stop before the lease ends, and leadership is released only after it has returned. */
 
-import { Application } from './application.js';
-import { Contest } from './contest.js';
-import { hasCode, mayPass, Refused, Unavailable, wordsOf } from './errors.js';
-import { type Leadership, Watch } from './leadership.js';
+import { Candidacy } from './candidacy.js';
+import { CandidateRequest } from './candidate-request.js';
+import { hasCode, isRetryable, messageOf, Refused, Unavailable } from './errors.js';
+import { type Leadership, LeadershipMonitor } from './leadership.js';
 import type { LeadOptions, TryOptions } from './options.js';
-import { Ports } from './ports.js';
+import { PortSelector } from './port-selector.js';
 import { after, now, onAbort } from './time.js';
 
 export type Body<T> = (leadership: Leadership) => T | PromiseLike<T>;
@@ -32,8 +32,8 @@ export async function tryLead<T>(election: string, body: Body<T>, options: TryOp
 
 class Campaign<T> {
   readonly #body: Body<T>;
-  readonly #ports: Ports;
-  readonly #wanted: Application;
+  readonly #selector: PortSelector;
+  readonly #request: CandidateRequest;
   readonly #signal: AbortSignal | undefined;
   readonly #isOnce: boolean;
   readonly #begun = now();
@@ -45,8 +45,8 @@ class Campaign<T> {
     this.#body = body;
     this.#signal = options.signal;
     this.#isOnce = options.waitMs !== undefined;
-    this.#ports = new Ports(options);
-    this.#wanted = new Application(election, options);
+    this.#selector = new PortSelector(options);
+    this.#request = new CandidateRequest(election, options);
   }
 
   async run(): Promise<Outcome<T>> {
@@ -57,63 +57,64 @@ class Campaign<T> {
       }
       return { status: 'stopped' };
     } finally {
-      this.#wanted.end();
+      this.#request.end();
     }
   }
 
-  /** One contest. Gives nothing when another one is to follow. */
+  /** One candidacy. Gives nothing when another one is to follow. */
   async #contend(): Promise<Outcome<T> | undefined> {
-    const contest = new Contest(this.#wanted, this.#ports);
+    const candidacy = new Candidacy(this.#request, this.#selector);
     try {
-      await contest.open(this.#signal);
+      await candidacy.open(this.#signal);
     } catch (error) {
       if (this.#signal?.aborted) return undefined;
-      this.#isInDoubt ||= contest.wasSent && (!(error instanceof Refused) || error.retryable);
+      this.#isInDoubt ||= candidacy.wasSent && (!(error instanceof Refused) || error.retryable);
       return this.#afterRefusal(error);
     }
-    const cancel = onAbort(this.#signal, () => contest.changes.tell());
+    const cancel = onAbort(this.#signal, () => candidacy.changes.notify());
     try {
-      const outcome = await this.#serve(contest);
+      const outcome = await this.#serve(candidacy);
       if (outcome) return outcome;
     } finally {
       cancel();
-      await contest.close();
+      await candidacy.close();
     }
-    const { failure } = contest;
-    if (failure === undefined) this.#ports.rewind();
-    else if (mayPass(failure) || hasCode(failure, 'no_candidate')) await this.#ports.failed(failure, this.#signal);
+    const { failure } = candidacy;
+    if (failure === undefined) this.#selector.rewind();
+    else if (isRetryable(failure) || hasCode(failure, 'no_candidate'))
+      await this.#selector.failed(failure, this.#signal);
     else throw failure;
     return undefined;
   }
 
   async #afterRefusal(error: unknown): Promise<Outcome<T> | undefined> {
-    const { election, ttlMs, waitMs = 0 } = this.#wanted;
+    const { election, ttlMs, waitMs = 0 } = this.#request;
     const unknown = (why: string) =>
       new Unavailable(`cannot tell whose turn it is in ${election}: ${why}. The body did not run`, { cause: error });
-    if (hasCode(error, 'slot_taken', 'not_elected') && this.#isInDoubt && this.#wanted.hasSlot) {
+    if (hasCode(error, 'slot_taken', 'not_elected') && this.#isInDoubt && this.#request.hasSlot) {
       throw unknown('the slot may be recorded for an attempt of this process whose answer was lost');
     }
     if (hasCode(error, 'not_elected', 'slot_taken') || (this.#isOnce && hasCode(error, 'banned'))) {
-      this.#ports.answered();
+      this.#selector.succeeded();
       return { status: 'skipped' };
     }
-    const mayNextKnow = hasCode(error, 'too_old') && this.#ports.count > 1;
-    if (!mayPass(error) && !mayNextKnow) throw error;
-    await this.#ports.failed(error, this.#signal);
-    if (this.#isOnce && this.#ports.haveAllFailed && now() - this.#begun > ttlMs + waitMs)
-      throw unknown(wordsOf(error));
+    const mayNextKnow = hasCode(error, 'too_old') && this.#selector.count > 1;
+    if (!isRetryable(error) && !mayNextKnow) throw error;
+    await this.#selector.failed(error, this.#signal);
+    if (this.#isOnce && this.#selector.allFailed && now() - this.#begun > ttlMs + waitMs)
+      throw unknown(messageOf(error));
     return undefined;
   }
 
   /** Runs the body, and again under the same token when only time had run short. */
-  async #serve(contest: Contest): Promise<Outcome<T> | undefined> {
-    const isOver = () => contest.end !== undefined || this.#signal?.aborted === true;
-    const hasTime = () => contest.deadline - now() > contest.stopMs;
+  async #serve(candidacy: Candidacy): Promise<Outcome<T> | undefined> {
+    const isOver = () => candidacy.end !== undefined || this.#signal?.aborted === true;
+    const hasTime = () => candidacy.deadline - now() > candidacy.stopMs;
     for (;;) {
       // A single attempt is elected already, and does not wait for ever to hear for how long.
-      await contest.changes.until(() => isOver() || hasTime(), this.#isOnce ? 2 * contest.ttlMs : undefined);
-      const { token } = contest;
-      const outcome = token !== undefined && !isOver() && hasTime() ? await this.#runBody(contest, token) : undefined;
+      await candidacy.changes.until(() => isOver() || hasTime(), this.#isOnce ? 2 * candidacy.ttlMs : undefined);
+      const { token } = candidacy;
+      const outcome = token !== undefined && !isOver() && hasTime() ? await this.#runBody(candidacy, token) : undefined;
       if (outcome) return outcome;
       if (this.#isOnce || this.#signal?.aborted) return { status: 'stopped' };
       if (isOver()) return undefined;
@@ -121,13 +122,13 @@ class Campaign<T> {
   }
 
   /** Gives nothing when the body has not finished. */
-  async #runBody(contest: Contest, token: bigint): Promise<Outcome<T> | undefined> {
-    const watch = new Watch(contest, token, this.#signal);
-    const subject = `the body that leads ${this.#wanted.election}`;
+  async #runBody(candidacy: Candidacy, token: bigint): Promise<Outcome<T> | undefined> {
+    const watch = new LeadershipMonitor(candidacy, token, this.#signal);
+    const subject = `the body that leads ${this.#request.election}`;
     let cancelWarning = () => {};
     const cancel = onAbort(watch.leadership.signal, () => {
       const warning = `${subject} was told to stop a lease ago, and still runs. Let it ask check(), and pass its signal on`;
-      cancelWarning = after(contest.ttlMs, () => this.#ports.log(warning));
+      cancelWarning = after(candidacy.ttlMs, () => this.#selector.log(warning));
     });
     try {
       const value = await this.#body(watch.leadership);
@@ -137,7 +138,7 @@ class Campaign<T> {
       if (error instanceof Error && error.name === 'AbortError') return undefined;
       if (this.#isOnce || this.#signal?.aborted) throw error;
       // A fence that refuses a former leader is no reason to stop contending.
-      this.#ports.log(`${subject} failed after it was told to stop: ${wordsOf(error)}`);
+      this.#selector.log(`${subject} failed after it was told to stop: ${messageOf(error)}`);
       return undefined;
     } finally {
       cancel();

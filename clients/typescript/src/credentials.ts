@@ -1,8 +1,8 @@
-/** Tokens and certificates, from files as people save them. */
+/** Tokens and certificates, read from files in UTF-8 or UTF-16. */
 
 import { readFileSync } from 'node:fs';
 import { createSecureContext } from 'node:tls';
-import { badOption, wordsOf } from './errors.js';
+import { badOption, messageOf } from './errors.js';
 import type { ConnectOptions } from './options.js';
 
 export interface Credentials {
@@ -10,7 +10,7 @@ export interface Credentials {
   tls: { ca?: string; cert?: string; key?: string };
 }
 
-/** The path stays out of the message: it may be the secret itself, put where the name of its file belongs. */
+/** The error omits the path: people put the secret itself there by mistake. */
 function text(path: string, what: string): string {
   let bytes: Buffer;
   try {
@@ -19,10 +19,10 @@ function text(path: string, what: string): string {
     const why = String((error as { code?: string }).code);
     throw badOption(`cannot read ${what}`, why, 'give the path of a file that this user may read');
   }
-  const isWhole = bytes.length % 2 === 0;
-  if (isWhole && bytes[0] === 0xfe && bytes[1] === 0xff) bytes.swap16();
+  const isEvenLength = bytes.length % 2 === 0;
+  if (isEvenLength && bytes[0] === 0xfe && bytes[1] === 0xff) bytes.swap16();
   const decoded = bytes.toString(bytes[0] === 0xff && bytes[1] === 0xfe ? 'utf16le' : 'utf8');
-  // To `trim`, a byte-order mark is a blank.
+  // `trim` also removes a byte order mark.
   const lines = decoded.split(/[\r\n]+/).map((line) => line.trim());
   return lines.filter(Boolean).join('\n');
 }
@@ -30,7 +30,7 @@ function text(path: string, what: string): string {
 function bearer({ token, tokenFile = process.env.TENURE_HTTP_TOKEN_FILE }: ConnectOptions): Record<string, string> {
   if (!token && !tokenFile) return {};
   const lines = (token || text(tokenFile ?? '', 'the token (tokenFile, TENURE_HTTP_TOKEN_FILE)')).trim().split('\n');
-  // A token that stands alone may begin as a comment does.
+  // A single line is the token even if it starts with #.
   const secret = lines.filter((line) => lines.length === 1 || !line.startsWith('#')).join('\n');
   if (!/^[!-~]+$/.test(secret)) {
     throw badOption('the token cannot be sent', 'it is not one word of ASCII', "copy the port's --http-token-file");
@@ -49,16 +49,16 @@ function certificates(options: ConnectOptions): Credentials['tls'] {
   const { caFile = env.TENURE_HTTP_CA, certFile = env.TENURE_HTTP_CERT, keyFile = env.TENURE_HTTP_KEY } = options;
   const trust = caFile ? { ca: pem(caFile, 'the CA (caFile, TENURE_HTTP_CA)') } : {};
   if (!certFile && !keyFile) return trust;
-  const own = {
+  const identity = {
     cert: pem(certFile ?? '', 'the client certificate (certFile, TENURE_HTTP_CERT)'),
     key: pem(keyFile || (certFile ?? ''), 'the key (keyFile, TENURE_HTTP_KEY)'),
   };
   try {
-    createSecureContext(own);
+    createSecureContext(identity);
   } catch (error) {
-    throw badOption('cannot use the client certificate', wordsOf(error), 'name its own key, without a password');
+    throw badOption('cannot use the client certificate', messageOf(error), 'name its identity key, without a password');
   }
-  return { ...trust, ...own };
+  return { ...trust, ...identity };
 }
 
 export function readCredentials(options: ConnectOptions, isSecure: boolean): Credentials {

@@ -1,4 +1,4 @@
-/** What can go wrong, and why a body is told to stop. */
+/** Errors, and the reasons for which a body is stopped. */
 
 export interface Problem {
   title: string;
@@ -9,12 +9,12 @@ export interface Problem {
   status?: number;
 }
 
-/** A port said no, or cannot be asked as it was named. `tenure explain` knows the codes of ports. */
+/** A port rejected the request, or an option is invalid. `tenure explain CODE` has details on a port's codes. */
 export class Refused extends Error {
   override readonly name = 'Refused';
   readonly code: string;
   readonly retryable: boolean;
-  /** The status of HTTP, if a port has answered. */
+  /** The HTTP status, if a port responded. */
   readonly status: number | undefined;
 
   constructor({ title, detail, next, code, retryable = false, status }: Problem) {
@@ -25,27 +25,27 @@ export class Refused extends Error {
   }
 }
 
-/** No port gave an answer in time. That is neither yes nor no. */
+/** No port responded in time, so the state of the election is unknown. */
 export class Unavailable extends Error {
   override readonly name = 'Unavailable';
 }
 
 export type StopReason = 'application' | 'hand_over' | 'lost' | 'time_short' | 'disconnected';
 
-const WORDS: Record<StopReason, string> = {
-  application: 'the application stops',
-  hand_over: 'another candidate is to lead',
+const STOP_MESSAGES: Record<StopReason, string> = {
+  application: 'the application is stopping',
+  hand_over: 'leadership is being handed over',
   lost: 'the tenure is lost',
   time_short: 'the lease was not renewed in time',
   disconnected: 'the connection to the port is gone',
 };
 
-/** The `reason` of a leadership's signal. It has the name by which libraries know an abort. */
+/** The `reason` of a leadership's signal. Its name lets libraries recognise it as an abort. */
 export class Stopped extends Error {
   override readonly name = 'AbortError';
 
   constructor(readonly reason: StopReason) {
-    super(`the leader must stop: ${WORDS[reason]}`);
+    super(`the leader must stop: ${STOP_MESSAGES[reason]}`);
   }
 }
 
@@ -57,12 +57,12 @@ export function hasCode(error: unknown, ...codes: string[]): error is Refused {
   return error instanceof Refused && codes.includes(error.code);
 }
 
-/** Whether asking again can help. An id is free again, and a ban is over, after a while. */
-export function mayPass(error: unknown): boolean {
+/** Whether the same request may succeed later. Duplicate ids and bans expire. */
+export function isRetryable(error: unknown): boolean {
   return !(error instanceof Refused) || error.retryable || ['duplicate', 'banned'].includes(error.code);
 }
 
-/** The error for a name with several addresses has a code, but no message. */
-export function wordsOf(error: unknown): string {
+/** The connection error for a host with several addresses has a code but no message. */
+export function messageOf(error: unknown): string {
   return error instanceof Error ? error.message || String((error as { code?: string }).code) : String(error);
 }

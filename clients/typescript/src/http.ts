@@ -1,4 +1,4 @@
-/** A port that is asked by HTTP. */
+/** The HTTP client for one port. */
 
 import * as http from 'node:http';
 import * as https from 'node:https';
@@ -6,16 +6,16 @@ import type { TLSSocket } from 'node:tls';
 import { type Credentials, readCredentials } from './credentials.js';
 import { badOption, Refused } from './errors.js';
 import type { ConnectOptions } from './options.js';
-import type { Candidate, ElectionEvent, Port, Told, View } from './port.js';
+import type { Candidate, ElectionEvent, Port, PortMessage, View } from './port.js';
 import { onAbort } from './time.js';
 
-const LONGEST_LINE = 1 << 20;
-/** An election is told with all who wait for it. */
-const LONGEST_BODY = 16 << 20;
+const MAX_LINE_LENGTH = 1 << 20;
+/** The state of an election lists all waiting candidates. */
+const MAX_BODY_LENGTH = 16 << 20;
 
 /**
  * The short requests of all campaigns share these connections; an idle one keeps no process alive, and is closed before
- * the port does that. Agents of our own take no proxy from the environment.
+ * the port does that. Dedicated agents ignore the proxy settings of the environment.
  */
 const POOL = { keepAlive: true, maxSockets: 4, timeout: 60_000 };
 const pools = { plain: new http.Agent(POOL), secure: new https.Agent(POOL) };
@@ -26,76 +26,76 @@ function parse<T>(text: string): T {
   try {
     plain = JSON.parse(text);
   } catch {
-    // The parser's own message would quote the text, which may hold the key of a tenure.
+    // The parser's own message would quote the text, which may contain a resume key.
   }
-  if (typeof plain !== 'object' || plain === null) throw new Error('the answer is no JSON object');
+  if (typeof plain !== 'object' || plain === null) throw new Error('the response is not a JSON object');
   const quoted = text.replace(/("[^"\\]*(?:\\.[^"\\]*)*")(?:\s*:\s*(\d+)(?![\d.eE]))?/g, (all, name, digits) =>
     name === '"token"' && digits ? `"token":"${digits}"` : all,
   );
   return JSON.parse(quoted, (name, value) => (name === 'token' && /^\d+$/.test(value) ? BigInt(value) : value));
 }
 
-async function whole(response: http.IncomingMessage): Promise<string> {
+async function readBody(response: http.IncomingMessage): Promise<string> {
   let text = '';
-  for await (const piece of response) {
-    text += piece;
-    if (text.length > LONGEST_BODY) throw new Error(`the answer is longer than ${LONGEST_BODY} characters`);
+  for await (const chunk of response) {
+    text += chunk;
+    if (text.length > MAX_BODY_LENGTH) throw new Error(`the response is longer than ${MAX_BODY_LENGTH} characters`);
   }
   return text;
 }
 
-/** A line that was cut off is not given. */
+/** Yields complete lines only. */
 async function* lines(response: http.IncomingMessage): AsyncGenerator<string> {
   let rest = '';
-  for await (const piece of response) {
-    const found = (rest + piece).split(/\r?\n/);
+  for await (const chunk of response) {
+    const found = (rest + chunk).split(/\r?\n/);
     rest = found.pop() ?? '';
     yield* found;
-    if (rest.length > LONGEST_LINE) throw new Error(`a line is longer than ${LONGEST_LINE} characters`);
+    if (rest.length > MAX_LINE_LENGTH) throw new Error(`a line is longer than ${MAX_LINE_LENGTH} characters`);
   }
 }
 
-/** Something on the way may answer in the port's place, with words of its own. */
-async function refusal(response: http.IncomingMessage): Promise<Refused> {
+/** A proxy may respond in place of the port, with a body of any format. */
+async function parseError(response: http.IncomingMessage): Promise<Refused> {
   const status = response.statusCode ?? 0;
-  const said = await whole(response)
+  const problem = await readBody(response)
     .then(parse<Record<string, unknown>>)
     .catch(() => undefined);
-  const word = (name: string, otherwise: string) => (typeof said?.[name] === 'string' ? said[name] : otherwise);
+  const field = (name: string, fallback: string) => (typeof problem?.[name] === 'string' ? problem[name] : fallback);
   return new Refused({
-    title: word('title', `${status} ${response.statusMessage}`),
-    detail: word('detail', 'this is no answer of Tenure'),
-    next: word('next', 'check the URL, and what stands between this process and the port'),
-    code: word('code', 'other'),
+    title: field('title', `${status} ${response.statusMessage}`),
+    detail: field('detail', 'the response is not a Tenure error'),
+    next: field('next', 'check the URL, and any proxy between this process and the port'),
+    code: field('code', 'other'),
     status,
-    retryable: status >= 500 || status === 408 || status === 429 || said?.retryable === true,
+    retryable: status >= 500 || status === 408 || status === 429 || problem?.retryable === true,
   });
 }
 
-function place(given: string): URL {
-  // The messages do not repeat the URL, which may hold a password.
-  const bad = (why: string, next: string) => badOption('that is no URL of an HTTP port', why, next);
+function parseUrl(given: string): URL {
+  // The messages do not repeat the URL, which may contain a password.
+  const bad = (why: string, next: string) => badOption('invalid URL for an HTTP port', why, next);
   const scheme = /^([a-z][a-z\d+.-]*):\/\//i.exec(given)?.[1]?.toLowerCase();
   if (scheme && scheme !== 'http' && scheme !== 'https') {
     const next = 'name the address of `tenure node --http` or `tenure agent --http`, such as http://127.0.0.1:7480';
-    throw bad(`${scheme}:// names a store, which speaks no HTTP`, next);
+    throw bad(`${scheme}:// names a store, not an HTTP port`, next);
   }
-  if (given.includes('@')) throw bad('it holds a user or password', 'give the token as tokenFile or token');
+  if (given.includes('@')) throw bad('it contains a user or password', 'give the token as tokenFile or token');
   try {
     return new URL(scheme ? given : `http://${given}`);
   } catch {
-    throw bad('it cannot be read', 'write it as http://HOST:PORT');
+    throw bad('it cannot be parsed', 'write it as http://HOST:PORT');
   }
 }
 
-const pathOf = (election: string) => `/v1/elections/${encodeURIComponent(election)}`;
-const seatOf = ({ election, id }: Candidate) => `${pathOf(election)}/candidates/${encodeURIComponent(id)}`;
+const electionPath = (election: string) => `/v1/elections/${encodeURIComponent(election)}`;
+const candidatePath = ({ election, id }: Candidate) => `${electionPath(election)}/candidates/${encodeURIComponent(id)}`;
 
 interface Request {
   method: string;
   path: string;
   signal: AbortSignal;
-  /** The answer goes on and on, so it gets a connection of its own. */
+  /** A streaming response gets a dedicated connection. */
   isStream?: boolean;
 }
 
@@ -106,7 +106,7 @@ export class HttpPort implements Port {
   #credentials: Credentials = { headers: {}, tls: {} };
 
   constructor(url: string, options: ConnectOptions) {
-    this.#url = place(url);
+    this.#url = parseUrl(url);
     this.#options = options;
     this.name = this.#url.origin + this.#prefix;
   }
@@ -119,10 +119,10 @@ export class HttpPort implements Port {
     return this.#url.protocol === 'https:';
   }
 
-  async abilities(signal: AbortSignal): Promise<string[]> {
+  async features(signal: AbortSignal): Promise<string[]> {
     this.#readFiles();
     try {
-      const { can } = await this.#ask<{ can?: unknown }>('GET', '/v1', signal);
+      const { can } = await this.#call<{ can?: unknown }>('GET', '/v1', signal);
       return Array.isArray(can) ? can : [];
     } catch (error) {
       if (error instanceof Refused && error.status === 404) return [];
@@ -130,31 +130,40 @@ export class HttpPort implements Port {
     }
   }
 
-  async contend(who: Candidate, query: Record<string, string>, signal: AbortSignal): Promise<AsyncIterable<Told>> {
-    const words = Object.entries(query).map(([name, value]) => `${name}=${encodeURIComponent(value)}`);
-    const path = `${seatOf(who)}?${words.join('&')}`;
+  async contend(
+    candidate: Candidate,
+    query: Record<string, string>,
+    signal: AbortSignal,
+  ): Promise<AsyncIterable<PortMessage>> {
+    const parameters = Object.entries(query).map(([name, value]) => `${name}=${encodeURIComponent(value)}`);
+    const path = `${candidatePath(candidate)}?${parameters.join('&')}`;
     const response = await this.#open({ method: 'PUT', path, signal, isStream: true });
     return (async function* () {
-      for await (const line of lines(response)) if (line.trim()) yield parse<Told>(line);
+      for await (const line of lines(response)) if (line.trim()) yield parse<PortMessage>(line);
     })();
   }
 
-  check(who: Candidate, signal: AbortSignal): Promise<Told> {
-    return this.#ask('POST', `${seatOf(who)}/check`, signal);
+  check(candidate: Candidate, signal: AbortSignal): Promise<PortMessage> {
+    return this.#call('POST', `${candidatePath(candidate)}/check`, signal);
   }
 
-  async release(who: Candidate, token: bigint | undefined, signal: AbortSignal): Promise<void> {
-    await this.#ask('DELETE', seatOf(who) + (token === undefined ? '' : `?token=${token}`), signal);
+  async release(candidate: Candidate, token: bigint | undefined, signal: AbortSignal): Promise<void> {
+    await this.#call('DELETE', candidatePath(candidate) + (token === undefined ? '' : `?token=${token}`), signal);
   }
 
   async view(election: string, signal: AbortSignal): Promise<View> {
     this.#readFiles();
-    return this.#ask('GET', pathOf(election), signal);
+    return this.#call('GET', electionPath(election), signal);
   }
 
   async *events(election: string, signal: AbortSignal): AsyncGenerator<ElectionEvent | null> {
     this.#readFiles();
-    const response = await this.#open({ method: 'GET', path: `${pathOf(election)}/events`, signal, isStream: true });
+    const response = await this.#open({
+      method: 'GET',
+      path: `${electionPath(election)}/events`,
+      signal,
+      isStream: true,
+    });
     for await (const line of lines(response)) yield line.startsWith('data:') ? parse(line.slice(5)) : null;
   }
 
@@ -162,21 +171,21 @@ export class HttpPort implements Port {
     this.#credentials = readCredentials(this.#options, this.#isSecure);
   }
 
-  async #ask<T>(method: string, path: string, signal: AbortSignal): Promise<T> {
-    return parse(await whole(await this.#open({ method, path, signal })));
+  async #call<T>(method: string, path: string, signal: AbortSignal): Promise<T> {
+    return parse(await readBody(await this.#open({ method, path, signal })));
   }
 
   async #open(request: Request): Promise<http.IncomingMessage> {
     const response = await this.#send(request);
     response.setEncoding('utf8');
-    if (response.statusCode !== 200) throw await refusal(response);
+    if (response.statusCode !== 200) throw await parseError(response);
     return response;
   }
 
-  #send(asked: Request): Promise<http.IncomingMessage> {
-    const { method, path, signal, isStream } = asked;
+  #send(options: Request): Promise<http.IncomingMessage> {
+    const { method, path, signal, isStream } = options;
     const body = method === 'POST' ? '{}' : undefined;
-    return new Promise((answered, failed) => {
+    return new Promise((resolve, reject) => {
       signal.throwIfAborted();
       const request = (this.#isSecure ? https : http).request({
         ...this.#credentials.tls,
@@ -190,38 +199,42 @@ export class HttpPort implements Port {
       });
       const cancel = onAbort(signal, () => {
         // A request that still waits for a connection would report its end only when it gets one.
-        failed(signal.reason);
+        reject(signal.reason);
         request.destroy();
       });
-      let isAnswered = false;
+      let hasResponse = false;
       request.on('close', cancel);
       request.on('response', (response) => {
-        isAnswered = true;
-        answered(response);
+        hasResponse = true;
+        resolve(response);
       });
       request.on('error', (error: NodeJS.ErrnoException) => {
-        if (isAnswered || signal.aborted) return;
+        if (hasResponse || signal.aborted) return;
         // The port may have closed an idle connection just now.
         const wasIdle = request.reusedSocket && ['ECONNRESET', 'EPIPE'].includes(error.code ?? '');
-        if (wasIdle) answered(this.#send(asked));
-        else failed(this.#distrust(error, request.socket as TLSSocket | null) ?? error);
+        if (wasIdle) resolve(this.#send(options));
+        else reject(this.#tlsError(error, request.socket as TLSSocket | null) ?? error);
       });
       request.end(body);
     });
   }
 
-  /** The failures of TLS that no second try mends. */
-  #distrust(error: NodeJS.ErrnoException, socket: TLSSocket | null): Refused | undefined {
+  /** TLS failures that a retry cannot fix. */
+  #tlsError(error: NodeJS.ErrnoException, socket: TLSSocket | null): Refused | undefined {
     const refused = (title: string, detail: string, next: string) => new Refused({ title, detail, next, code: 'tls' });
     if (socket?.authorizationError) {
       const next = 'name its CA in caFile or TENURE_HTTP_CA, and a host that the certificate names';
       return refused(`the certificate of ${this.name} cannot be trusted`, error.message, next);
     }
     if (/wrong version number|packet length too long/.test(error.message)) {
-      return refused(`cannot encrypt to ${this.name}`, 'it speaks no TLS', 'write http://, or give it --http-certs');
+      return refused(
+        `cannot encrypt to ${this.name}`,
+        'it does not speak TLS',
+        'write http://, or give it --http-certs',
+      );
     }
     const alert = /alert [a-z ]*(?:certificate|unknown ca|decrypt error)[a-z ]*/.exec(error.message)?.[0];
     if (!alert) return undefined;
-    return refused(`${this.name} refuses the client certificate`, alert, 'name a valid one of the CA in --http-certs');
+    return refused(`${this.name} rejects the client certificate`, alert, 'use one signed by the CA in --http-certs');
   }
 }

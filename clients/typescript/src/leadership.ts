@@ -1,6 +1,6 @@
 /** What a body holds while it runs. */
 
-import type { Contest } from './contest.js';
+import type { Candidacy } from './candidacy.js';
 import { Stopped, type StopReason } from './errors.js';
 import { after, now, onAbort } from './time.js';
 
@@ -29,30 +29,33 @@ function lookWhenRead(signal: AbortSignal, look: () => void): void {
 }
 
 /** Tells a body when to stop, by the contest and by the application's signal. */
-export class Watch {
+export class LeadershipMonitor {
   readonly leadership: Leadership;
   /** Why the body was told to stop, if it was. */
   reason: StopReason | undefined;
 
-  readonly #contest: Contest;
+  readonly #candidacy: Candidacy;
   readonly #controller = new AbortController();
   readonly #cancels: (() => void)[];
   #cancelTimer = () => {};
   #isOver = false;
 
-  constructor(contest: Contest, token: bigint, application: AbortSignal | undefined) {
-    this.#contest = contest;
+  constructor(candidacy: Candidacy, token: bigint, application: AbortSignal | undefined) {
+    this.#candidacy = candidacy;
     const { signal } = this.#controller;
     const remainingMs = () => this.#look();
     this.leadership = { token, signal, remainingMs, check: () => !signal.aborted };
     lookWhenRead(signal, remainingMs);
-    this.#cancels = [contest.changes.follow(() => this.#arm()), onAbort(application, () => this.#stop('application'))];
+    this.#cancels = [
+      candidacy.changes.subscribe(() => this.#arm()),
+      onAbort(application, () => this.#stop('application')),
+    ];
     this.#arm();
   }
 
   /** The body has returned. Gives whether it has finished: in time, and without having been told to stop. */
   end(): boolean {
-    const hasFinished = this.reason === undefined && now() < this.#contest.deadline;
+    const hasFinished = this.reason === undefined && now() < this.#candidacy.deadline;
     for (const cancel of [...this.#cancels, this.#cancelTimer]) cancel();
     // What the body left running must not believe on.
     this.#isOver = true;
@@ -63,12 +66,12 @@ export class Watch {
   #arm(): void {
     this.#cancelTimer();
     const left = this.#look();
-    if (!this.reason) this.#cancelTimer = after(left - this.#contest.stopMs, () => this.#arm());
+    if (!this.reason) this.#cancelTimer = after(left - this.#candidacy.stopMs, () => this.#arm());
   }
 
   /** Gives the time that is left, and tells the body to stop if that is due. */
   #look(): number {
-    const { deadline, end, stopMs } = this.#contest;
+    const { deadline, end, stopMs } = this.#candidacy;
     const left = deadline - now();
     this.#isOver ||= left <= 0;
     if (this.reason || !(end || left <= stopMs)) return this.#isOver ? 0 : left;

@@ -7,12 +7,12 @@ import type { Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
-import { Unavailable, wordsOf } from './errors.js';
+import { messageOf, Unavailable } from './errors.js';
 import { sleep } from './time.js';
 
-const START_MS = 60_000;
+const START_TIMEOUT_MS = 60_000;
 /** So much of what the program said last goes into an error. */
-const LAST_WORDS = 2000;
+const MAX_STDERR_LENGTH = 2000;
 
 export interface LocalOptions {
   /** Keeps the node's log, so that tokens go on rising after a restart. Default: a directory that is removed again. */
@@ -51,10 +51,10 @@ export async function local(options: LocalOptions = {}): Promise<LocalNode> {
   const child = spawn(path, words, { env, detached: true, stdio: ['ignore', 'pipe', 'pipe'] });
   let said = '';
   child.stderr.on('data', (piece) => {
-    said = (said + piece).slice(-LAST_WORDS);
+    said = (said + piece).slice(-MAX_STDERR_LENGTH);
   });
   child.on('error', (error) => {
-    said = `${wordsOf(error)}. Install the package tenure-node, put tenure on the PATH, or set TENURE_PROGRAM`;
+    said = `${messageOf(error)}. Install the package tenure-node, put tenure on the PATH, or set TENURE_PROGRAM`;
   });
   const remove = () => {
     process.off('exit', remove);
@@ -72,7 +72,7 @@ export async function local(options: LocalOptions = {}): Promise<LocalNode> {
     await ended;
     remove();
   };
-  const timer = setTimeout(close, START_MS);
+  const timer = setTimeout(close, START_TIMEOUT_MS);
   try {
     const url = await addressOf(child.stdout);
     await untilReady(url, gone.signal);
@@ -80,7 +80,7 @@ export async function local(options: LocalOptions = {}): Promise<LocalNode> {
     return { url, pid: child.pid as number, close };
   } catch (error) {
     await close();
-    throw new Unavailable(`${path} did not start a node: ${said.trim() || wordsOf(error)}`);
+    throw new Unavailable(`${path} did not start a node: ${said.trim() || messageOf(error)}`);
   } finally {
     clearTimeout(timer);
   }

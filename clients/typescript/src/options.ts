@@ -1,4 +1,4 @@
-/** What a caller can choose. */
+/** The options of the public functions. */
 
 import type { Port } from './port.js';
 
@@ -7,7 +7,7 @@ export interface ConnectOptions {
   url?: string | readonly string[] | undefined;
   /** The secret of the port's `--http-token-file`. */
   token?: string | undefined;
-  /** A file with that secret, read anew for each connection. Default: `TENURE_HTTP_TOKEN_FILE`. */
+  /** A file with that secret, reread for each connection. Default: `TENURE_HTTP_TOKEN_FILE`. */
   tokenFile?: string | undefined;
   /** A file with the CA that signed the port's certificate. Default: `TENURE_HTTP_CA`, else the CAs of Node. */
   caFile?: string | undefined;
@@ -19,14 +19,14 @@ export interface ConnectOptions {
   store?: { readonly port: Port } | undefined;
   /** Stops the campaign or the observer. */
   signal?: AbortSignal | undefined;
-  /** Hears of troubles that are survived. Default: `console.warn`. */
+  /** Receives warnings. Default: `console.warn`. */
   log?: ((message: string) => void) | undefined;
 }
 
 export interface LeadOptions extends ConnectOptions {
   /** The name of this candidate. Default: `HOST-PID`. */
   id?: string | undefined;
-  /** What observers are told of the leader, such as its address. Default: the id. */
+  /** What observers see of the leader, such as its address. Default: the id. */
   value?: string | undefined;
   /** The higher one leads first. */
   priority?: number | undefined;
@@ -36,13 +36,13 @@ export interface LeadOptions extends ConnectOptions {
   ttlMs?: number | undefined;
   /** For how long a process on the port's machine may be busy and keep its token. Default: 30000, or a longer lease. */
   hangMs?: number | undefined;
-  /** Whether the next one may lead as soon as this process is dead. Say false if its children can outlive it. */
+  /** Whether the next one may lead as soon as this process is dead. Set it to false if its children can outlive it. */
   pid?: boolean | undefined;
 }
 
 export interface TryOptions extends LeadOptions {
   /** For how long to wait for the election. Default: 0. */
   waitMs?: number | undefined;
-  /** Lead only if neither this key nor a later one, byte by byte, had its turn. */
+  /** Lead only if neither this key nor a later one, byte by byte, has been taken. */
   slot?: string | undefined;
 }

@@ -1,12 +1,12 @@
-/** What a campaign needs of a port. HTTP is one way to get it, the test double is another. */
+/** The interface of a port, implemented by `HttpPort` and by the test double. */
 
 export interface Candidate {
   election: string;
   id: string;
 }
 
-/** A line of the answer to a campaign, or the answer to a check. */
-export interface Told {
+/** An event on a candidate's stream, or the response to a check. */
+export interface PortMessage {
   event?: string;
   token?: bigint | null;
   ttl_ms?: number;
@@ -23,7 +23,7 @@ export interface Leader {
   token: bigint;
 }
 
-/** Something that happened to an election, and how it stands then. `/openapi.json` of a port lists all fields. */
+/** An event of an election, with the resulting state. `/openapi.json` of a port lists all fields. */
 export interface ElectionEvent {
   event: string;
   /** `unknown`: the port cannot tell who leads. */
@@ -34,15 +34,19 @@ export interface ElectionEvent {
 
 export type View = Pick<ElectionEvent, 'view' | 'leader'>;
 
-/** Only the signal ends a request that gets no answer. */
+/** Requests have no timeout of their own: only the signal ends them. */
 export interface Port {
   readonly name: string;
-  /** The parameters that it knows beyond those of the first release. */
-  abilities(signal: AbortSignal): Promise<string[]>;
-  contend(who: Candidate, query: Record<string, string>, signal: AbortSignal): Promise<AsyncIterable<Told>>;
-  check(who: Candidate, signal: AbortSignal): Promise<Told>;
-  release(who: Candidate, token: bigint | undefined, signal: AbortSignal): Promise<void>;
+  /** What the port supports beyond the first release. */
+  features(signal: AbortSignal): Promise<string[]>;
+  contend(
+    candidate: Candidate,
+    query: Record<string, string>,
+    signal: AbortSignal,
+  ): Promise<AsyncIterable<PortMessage>>;
+  check(candidate: Candidate, signal: AbortSignal): Promise<PortMessage>;
+  release(candidate: Candidate, token: bigint | undefined, signal: AbortSignal): Promise<void>;
   view(election: string, signal: AbortSignal): Promise<View>;
-  /** How the election stands, then what happens to it. A mere sign of life is null. */
+  /** The current state of the election, then its events. A keepalive is null. */
   events(election: string, signal: AbortSignal): AsyncIterable<ElectionEvent | null>;
 }

@@ -1,102 +1,108 @@
-/** Elections inside this process, for tests and for systems on which no node runs. */
+/** In-process elections, for tests and for systems that cannot run a node. */
 
 import { Refused } from './errors.js';
-import type { Candidate, ElectionEvent, Leader, Port, Told, View } from './port.js';
-import { Changes, onAbort } from './time.js';
+import type { Candidate, ElectionEvent, Leader, Port, PortMessage, View } from './port.js';
+import { Notifier, onAbort } from './time.js';
 
-interface Entrant {
+interface Registration {
   id: string;
   query: Record<string, string>;
-  lines: Told[];
-  /** It was evicted, and is elected no more. */
-  isOut?: boolean;
+  lines: PortMessage[];
+  /** Evicted candidates are not elected again. */
+  isEvicted?: boolean;
 }
 
 interface Tenure {
-  entrant: Entrant;
+  registration: Registration;
   token: bigint;
-  heir?: string | undefined;
+  successor?: string | undefined;
 }
 
 interface Election {
   name: string;
-  entrants: Entrant[];
+  registrations: Registration[];
   tenure?: Tenure | undefined;
   isPaused?: boolean;
   slot?: string;
   observers: Set<ElectionEvent[]>;
 }
 
-function refused(code: string, detail: string, next = 'look at the election, then decide anew'): Refused {
+function refused(code: string, detail: string, next = 'check the state of the election, then retry'): Refused {
   return new Refused({ title: 'nothing was changed', detail, next, code });
 }
 
 function viewOf({ tenure }: Election): View {
   if (!tenure) return { view: 'vacant', leader: null };
-  const { id, query } = tenure.entrant;
+  const { id, query } = tenure.registration;
   return { view: 'led', leader: { id, value: query.value ?? id, token: tenure.token } };
 }
 
-/** What a node's port does, without a network. A tenure lasts until its candidate leaves. */
+/** An in-memory port. A tenure lasts until its candidate leaves. */
 class MemoryPort implements Port {
   readonly name = 'the memory store';
-  readonly changes = new Changes();
+  readonly changes = new Notifier();
   renews = true;
   readonly #elections = new Map<string, Election>();
   #token = 0n;
 
   election(name: string): Election {
-    const election = this.#elections.get(name) ?? { name, entrants: [], observers: new Set() };
+    const election = this.#elections.get(name) ?? { name, registrations: [], observers: new Set() };
     this.#elections.set(name, election);
     return election;
   }
 
-  elect(election: Election, heir?: string): void {
-    const ahead = (name: string, a: Entrant, b: Entrant) => Number(b.query[name] ?? 0) - Number(a.query[name] ?? 0);
-    const queue = election.entrants.filter((it) => !it.isOut);
+  elect(election: Election, successor?: string): void {
+    const ahead = (name: string, a: Registration, b: Registration) =>
+      Number(b.query[name] ?? 0) - Number(a.query[name] ?? 0);
+    const queue = election.registrations.filter((other) => !other.isEvicted);
     queue.sort((a, b) => ahead('priority', a, b) || ahead('rank', a, b));
-    const entrant = queue.find((it) => it.id === heir) ?? queue[0];
-    if (entrant && !election.tenure && !election.isPaused) {
+    const registration = queue.find((other) => other.id === successor) ?? queue[0];
+    if (registration && !election.tenure && !election.isPaused) {
       this.#token += 1n;
-      election.tenure = { entrant, token: this.#token };
-      entrant.lines.push({ event: 'elected', token: this.#token });
+      election.tenure = { registration, token: this.#token };
+      registration.lines.push({ event: 'elected', token: this.#token });
       this.#announce(election, 'elected');
     }
-    this.changes.tell();
+    this.changes.notify();
   }
 
-  async abilities(): Promise<string[]> {
+  async features(): Promise<string[]> {
     return ['wait_ms', 'slot'];
   }
 
-  async contend(who: Candidate, query: Record<string, string>, signal: AbortSignal): Promise<AsyncIterable<Told>> {
+  async contend(
+    candidate: Candidate,
+    query: Record<string, string>,
+    signal: AbortSignal,
+  ): Promise<AsyncIterable<PortMessage>> {
     signal.throwIfAborted();
-    const election = this.election(who.election);
-    if (election.entrants.some((it) => it.id === who.id)) {
-      throw refused('duplicate', `${who.id} contends already`, 'give every candidate an id of its own');
+    const election = this.election(candidate.election);
+    if (election.registrations.some((other) => other.id === candidate.id)) {
+      throw refused('duplicate', `${candidate.id} contends already`, 'give every candidate a unique id');
     }
-    const entrant: Entrant = { id: who.id, query, lines: [] };
-    election.entrants.push(entrant);
-    onAbort(signal, () => this.#leave(election, entrant));
+    const registration: Registration = { id: candidate.id, query, lines: [] };
+    election.registrations.push(registration);
+    onAbort(signal, () => this.#leave(election, registration));
     this.elect(election);
     if (query.wait_ms !== undefined) {
-      const leads = () => election.tenure?.entrant === entrant;
+      const leads = () => election.tenure?.registration === registration;
       await this.changes.until(() => leads() || signal.aborted, Number(query.wait_ms));
       const { slot } = query;
       const isTaken = slot !== undefined && Buffer.compare(Buffer.from(slot), Buffer.from(election.slot ?? '')) <= 0;
       if (!leads() || isTaken) {
-        this.#leave(election, entrant);
-        throw isTaken ? refused('slot_taken', 'the slot had its turn') : refused('not_elected', 'another one leads');
+        this.#leave(election, registration);
+        throw isTaken ? refused('slot_taken', 'the slot is taken') : refused('not_elected', 'another candidate leads');
       }
       if (slot !== undefined) election.slot = slot;
     }
-    return this.#drain(entrant.lines, signal, { event: 'waits' });
+    return this.#drain(registration.lines, signal, { event: 'waits' });
   }
 
-  async check(who: Candidate): Promise<Told> {
-    const { tenure } = this.election(who.election);
-    if (!this.renews || tenure?.entrant.id !== who.id || tenure.entrant.isOut) return { leads: false };
-    return { leads: true, token: tenure.token, valid_ms: Number(tenure.entrant.query.ttl_ms) };
+  async check(candidate: Candidate): Promise<PortMessage> {
+    const { tenure } = this.election(candidate.election);
+    if (!this.renews || tenure?.registration.id !== candidate.id || tenure.registration.isEvicted)
+      return { leads: false };
+    return { leads: true, token: tenure.token, valid_ms: Number(tenure.registration.query.ttl_ms) };
   }
 
   /** The connection ends next, and with it the tenure. */
@@ -117,23 +123,23 @@ class MemoryPort implements Port {
     }
   }
 
-  /** Gives what is put into the queue, and a sign of life as often as a port does. */
-  async *#drain<T>(queue: T[], signal: AbortSignal, sign: T): AsyncGenerator<T> {
-    onAbort(signal, () => this.changes.tell());
+  /** Yields the items of the queue, and a keepalive as often as a port does. */
+  async *#drain<T>(queue: T[], signal: AbortSignal, keepalive: T): AsyncGenerator<T> {
+    onAbort(signal, () => this.changes.notify());
     while (!signal.aborted) {
       await this.changes.until(() => queue.length > 0 || signal.aborted, 15_000);
-      yield queue.shift() ?? sign;
+      yield queue.shift() ?? keepalive;
     }
   }
 
-  #leave(election: Election, entrant: Entrant): void {
-    election.entrants = election.entrants.filter((it) => it !== entrant);
+  #leave(election: Election, registration: Registration): void {
+    election.registrations = election.registrations.filter((other) => other !== registration);
     const { tenure } = election;
-    if (tenure?.entrant === entrant) {
+    if (tenure?.registration === registration) {
       election.tenure = undefined;
       this.#announce(election, 'ended');
     }
-    this.elect(election, tenure?.heir);
+    this.elect(election, tenure?.successor);
   }
 
   #announce(election: Election, event: string): void {
@@ -141,11 +147,11 @@ class MemoryPort implements Port {
   }
 }
 
-/** Give it as `store` to `lead`, `tryLead`, `leader`, `observe` or a plug-in, and play what an operator or a fault does. */
+/** Pass it as `store` to `lead`, `tryLead`, `leader`, `observe` or a plug-in. Its methods simulate operators and faults. */
 export class MemoryStore {
   readonly #port = new MemoryPort();
 
-  /** What the package asks in place of a node. */
+  /** What the package calls in place of a node. */
   get port(): Port {
     return this.#port;
   }
@@ -157,12 +163,12 @@ export class MemoryStore {
 
   /** Asks the leader to hand over: to the candidate `to`, else to the next in the queue. */
   transfer(election: string, to?: string): void {
-    this.#tell(election, 'hand_over').heir = to;
+    this.#send(election, 'hand_over').successor = to;
   }
 
   /** Ends the tenure. The next one leads when the body has returned. */
   evict(election: string): void {
-    this.#tell(election, 'lost').entrant.isOut = true;
+    this.#send(election, 'lost').registration.isEvicted = true;
   }
 
   /** Elects no new leader until `resume`. */
@@ -175,21 +181,21 @@ export class MemoryStore {
     this.#port.elect(this.#port.election(election));
   }
 
-  /** Renews no lease until `restore`, as a store that is out of reach: each body runs short of time. */
+  /** Renews no lease until `restore`, like an unreachable store: each body runs short of time. */
   stall(): void {
     this.#port.renews = false;
   }
 
-  /** Each leader goes on under its token. */
+  /** Each leader continues with its token. */
   restore(): void {
     this.#port.renews = true;
   }
 
-  #tell(election: string, event: string): Tenure {
+  #send(election: string, event: string): Tenure {
     const { tenure } = this.#port.election(election);
     if (!tenure) throw refused('vacant', `nobody leads ${election}`, 'wait until a body has started');
-    tenure.entrant.lines.push({ event, token: tenure.token });
-    this.#port.changes.tell();
+    tenure.registration.lines.push({ event, token: tenure.token });
+    this.#port.changes.notify();
     return tenure;
   }
 }

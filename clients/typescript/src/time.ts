@@ -1,57 +1,57 @@
-/** The clock of deadlines, and waits that can be ended. */
+/** The lease clock, timers and cancellable waits. */
 
 import { performance } from 'node:perf_hooks';
 
-/** `Date.now` counts whole milliseconds, so the two clocks differ by this much without a cause. */
-const NOISE_MS = 4;
-/** Timers fire at once when they are set to more. */
-const LONGEST_MS = 2 ** 31 - 1;
+/** `Date.now` counts whole milliseconds, so the two clocks may differ by this much from rounding alone. */
+const CLOCK_TOLERANCE_MS = 4;
+/** Timers with a longer delay fire immediately. */
+const MAX_TIMER_MS = 2 ** 31 - 1;
 
-let slept = 0;
+let suspendedMs = 0;
 let offset = Number.POSITIVE_INFINITY;
 
 /**
- * Milliseconds that go on while the machine sleeps. Node has no such clock, so each leap of the wall clock ahead of
- * the monotonic one counts as sleep. Setting the wall clock can thus end a deadline early, but never late.
+ * Milliseconds, including time in suspend. Node has no such clock, so each jump of the wall clock ahead of
+ * the monotonic one counts as suspend. Setting the wall clock can thus end a deadline early, but never late.
  */
 export function now(): number {
   for (;;) {
     const before = performance.now();
     const wall = Date.now();
     const after = performance.now();
-    // A pause between the readings would look like a leap.
+    // A pause between the readings would listener like a jump.
     if (after - before > 1) continue;
-    const leap = wall - after - offset;
-    if (leap > NOISE_MS) slept += leap;
+    const jump = wall - after - offset;
+    if (jump > CLOCK_TOLERANCE_MS) suspendedMs += jump;
     offset = wall - after;
-    return after + slept;
+    return after + suspendedMs;
   }
 }
 
-/** Calls `act` after `ms`. The result cancels that. */
-export function after(ms: number, act: () => void): () => void {
-  const timer = setTimeout(act, Math.max(0, Math.min(Math.ceil(ms), LONGEST_MS)));
+/** Calls `callback` after `ms`. Returns a function that cancels it. */
+export function after(ms: number, callback: () => void): () => void {
+  const timer = setTimeout(callback, Math.max(0, Math.min(Math.ceil(ms), MAX_TIMER_MS)));
   return () => clearTimeout(timer);
 }
 
 const listeners = new WeakMap<AbortSignal, Set<() => void>>();
 
-/** Calls `act` at the abort; the result cancels that. All share one listener, since Node warns of more than ten. */
-export function onAbort(signal: AbortSignal | undefined, act: () => void): () => void {
-  if (signal?.aborted) act();
+/** Calls `callback` on abort, and returns a cancel function. One shared listener avoids Node's leak warning. */
+export function onAbort(signal: AbortSignal | undefined, callback: () => void): () => void {
+  if (signal?.aborted) callback();
   if (!signal || signal.aborted) return () => {};
-  const acts = listeners.get(signal) ?? new Set();
+  const callbacks = listeners.get(signal) ?? new Set();
   if (!listeners.has(signal)) {
-    listeners.set(signal, acts);
+    listeners.set(signal, callbacks);
     signal.addEventListener('abort', () => {
-      for (const each of acts) each();
+      for (const each of callbacks) each();
     });
   }
-  acts.add(act);
-  return () => acts.delete(act);
+  callbacks.add(callback);
+  return () => callbacks.delete(callback);
 }
 
-/** Ends early, and without an error, at the abort. */
+/** Resolves early on abort. */
 export async function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   let cancels: (() => void)[] = [];
   await new Promise<void>((done) => {
@@ -60,53 +60,53 @@ export async function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   for (const cancel of cancels) cancel();
 }
 
-/** Aborts with an error when a port has been silent for `ms`. The result cancels that. */
+/** Aborts with an error after `ms`. Returns a function that cancels the timeout. */
 export function abortAfter(ms: number, controller: AbortController): () => void {
   const due = now() + ms;
-  const giveUp = () => controller.abort(new Error(`no answer within ${Math.round(ms)} ms`));
+  const giveUp = () => controller.abort(new Error(`no response within ${Math.round(ms)} ms`));
   let cancel = after(ms, () => {
-    // A late timer means that this process stood still: the answer may be there, unread.
+    // A late timer means that this process was stalled: the response may already be buffered.
     if (now() - due > ms / 8) cancel = after(ms / 2, giveUp);
     else giveUp();
   });
   return () => cancel();
 }
 
-/** Asks with a signal that is aborted after `ms`, or with `outer`. */
-export async function within<T>(
+/** Calls `send` with a signal that is aborted after `ms`, or when `outer` is. */
+export async function withTimeout<T>(
   ms: number,
   outer: AbortSignal | undefined,
-  ask: (signal: AbortSignal) => Promise<T>,
+  send: (signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
   const controller = new AbortController();
   const cancels = [abortAfter(ms, controller), onAbort(outer, () => controller.abort())];
   try {
-    return await ask(controller.signal);
+    return await send(controller.signal);
   } finally {
     for (const cancel of cancels) cancel();
   }
 }
 
-/** Lets tasks wait until something has changed. */
-export class Changes {
-  readonly #waiting = new Set<() => void>();
+/** Wakes tasks that wait for a condition. */
+export class Notifier {
+  readonly #listeners = new Set<() => void>();
 
-  tell(): void {
-    for (const look of [...this.#waiting]) look();
+  notify(): void {
+    for (const listener of [...this.#listeners]) listener();
   }
 
-  /** Calls `look` at each change. The result cancels that. */
-  follow(look: () => void): () => void {
-    this.#waiting.add(look);
-    return () => this.#waiting.delete(look);
+  /** Calls `listener` on each notification. Returns a function that unsubscribes. */
+  subscribe(listener: () => void): () => void {
+    this.#listeners.add(listener);
+    return () => this.#listeners.delete(listener);
   }
 
-  /** Waits until `holds` is true, for at most `ms`. */
-  async until(holds: () => boolean, ms?: number): Promise<void> {
-    if (holds()) return;
+  /** Waits until `condition` is true, for at most `ms`. */
+  async until(condition: () => boolean, ms?: number): Promise<void> {
+    if (condition()) return;
     const cancels: (() => void)[] = [];
     await new Promise<void>((done) => {
-      cancels.push(this.follow(() => holds() && done()));
+      cancels.push(this.subscribe(() => condition() && done()));
       if (ms !== undefined) cancels.push(after(ms, done));
     });
     for (const cancel of cancels) cancel();

@@ -13,11 +13,11 @@ describe('ports', { concurrency: 4 }, () => {
   it('a campaign waits for its node, and says so once', async (t) => {
     const http = await freeAddress();
     const a = candidate(t, 'e', { url: http });
-    await until('a word of the log', () => a.said.length);
+    await until('a word of the log', () => a.logged.length);
     await node(t, { http });
     await a.run(0);
-    assert.equal(a.said.length, 2, a.said.join('\n'));
-    assert.match(a.said.join('\n'), /^no port answers at .*ECONNREFUSED.*\n.* answers$/);
+    assert.equal(a.logged.length, 2, a.logged.join('\n'));
+    assert.match(a.logged.join('\n'), /^no port is reachable at .*ECONNREFUSED.*\n.* is reachable$/);
   });
 
   it('a tenure outlasts the restart of its node, and an observer says that it does not know', async (t) => {
@@ -76,7 +76,7 @@ describe('ports', { concurrency: 4 }, () => {
       [{ url: url.replace('//', '//me:SECRET@') }, /user or password/],
       [{ url: [] }, /empty/],
       [{ url: `${url}/behind` }, /no such page/],
-      [{ url: secure }, /speaks no TLS/],
+      [{ url: secure }, /does not speak TLS/],
       [{ url: secure, caFile: file('ca', 'SECRET') }, /not in PEM/],
       [{ url: secure, certFile: file('cert', '-----BEGIN CERTIFICATE-----\nSECRET') }, /client certificate/],
       [{ tokenFile: join(dir, 'SECRET') }, /cannot read the token.*ENOENT/],

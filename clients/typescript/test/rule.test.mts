@@ -48,7 +48,7 @@ for (const [name, place] of Object.entries(places)) {
       assert.deepEqual([first.check(), first.remainingMs() > 0, b.runs.length], [false, true, 0]);
       assert.equal(await a.leave(), undefined);
       assert((await b.run(0)).token > first.token);
-      assert.deepEqual(b.said, [], 'two campaigns of one process have ids of their own');
+      assert.deepEqual(b.logged, [], 'two campaigns of one process have ids of their own');
     });
 
     it('a candidate that waits can leave', async (t) => {
@@ -129,12 +129,12 @@ for (const [name, place] of Object.entries(places)) {
 }
 
 it('an error after the stop is logged, and the campaign goes on', async () => {
-  const [store, said] = [new MemoryStore(), [] as string[]];
+  const [store, logged] = [new MemoryStore(), [] as string[]];
   const body = async ({ token, signal }: Leadership) => {
     if (token > 1n) return 'again';
     store.evict(E);
     await sleep(LONG, null, { signal }).catch(() => assert.fail('fenced off'));
   };
-  assert.equal(await lead(E, body, { store, log: (it) => said.push(it) }), 'again');
-  assert.match(said.join(), /failed after it was told to stop: fenced off/);
+  assert.equal(await lead(E, body, { store, log: (it) => logged.push(it) }), 'again');
+  assert.match(logged.join(), /failed after it was told to stop: fenced off/);
 });

@@ -16,10 +16,10 @@ import { type Leadership, type LeadOptions, type LocalNode, type LocalOptions, l
 export const PACKAGE = fileURLToPath(new URL('..', import.meta.url));
 /** No test waits for such a lease to end: what comes sooner was handed over. */
 export const LONG = 600_000;
-const PATIENCE_MS = 60_000;
+const TIMEOUT_MS = 60_000;
 
 export async function until<T>(what: string, look: () => T | Promise<T>): Promise<NonNullable<T>> {
-  for (const end = performance.now() + PATIENCE_MS; performance.now() < end; await sleep(20)) {
+  for (const end = performance.now() + TIMEOUT_MS; performance.now() < end; await sleep(20)) {
     const found = await look();
     if (found) return found;
   }
@@ -64,7 +64,7 @@ export async function queued(url: string, election: string): Promise<void> {
 export function candidate(t: TestContext, election: string, options: LeadOptions) {
   const stop = new AbortController();
   const runs: Leadership[] = [];
-  const said: string[] = [];
+  const logged: string[] = [];
   let finish = () => {};
   const mayFinish = new Promise<void>((done) => {
     finish = done;
@@ -74,7 +74,7 @@ export function candidate(t: TestContext, election: string, options: LeadOptions
     await once(leadership.signal, 'abort');
     await mayFinish;
   };
-  const ended = lead(election, body, { ttlMs: LONG, log: (it) => said.push(it), ...options, signal: stop.signal });
+  const ended = lead(election, body, { ttlMs: LONG, log: (it) => logged.push(it), ...options, signal: stop.signal });
   const leave = () => {
     stop.abort();
     finish();
@@ -82,7 +82,7 @@ export function candidate(t: TestContext, election: string, options: LeadOptions
   };
   t.after(leave);
   const run = (index: number) => until(`run ${index} of a body`, () => runs[index]);
-  return { runs, said, run, finish, leave, stop: () => stop.abort() };
+  return { runs, logged, run, finish, leave, stop: () => stop.abort() };
 }
 
 /** A process of Node, started in the package so that it finds `tenure` and the frameworks. */

@@ -28,7 +28,7 @@ it('a deadline that passed unseen is not undone by a renewal', async (t) => {
   const a = candidate(t, 'e', { store, ttlMs: 1000 });
   const first = await a.run(0);
   block(1100);
-  await until('the warning of a slow body', () => a.said.some((it) => /still runs/.test(it)));
+  await until('the warning of a slow body', () => a.logged.some((it) => /still runs/.test(it)));
   assert.equal(first.remainingMs(), 0);
 });
 
@@ -40,14 +40,14 @@ const loops = {
 for (const [name, goesOn] of Object.entries(loops)) {
   it(`a loop that never waits and asks ${name} is stopped, told why, and keeps its token`, async (t) => {
     const { url } = await node(t);
-    const [tokens, said] = [[] as bigint[], [] as string[]];
+    const [tokens, logged] = [[] as bigint[], [] as string[]];
     const body = async (leadership: Leadership) => {
       if (tokens.push(leadership.token) > 1) return;
       for (let step = 0; goesOn(leadership); step += 1) await (step < 100 ? block(50) : process.exit(9));
     };
-    await lead('e', body, { url, ttlMs: 2000, log: (it) => said.push(it) });
+    await lead('e', body, { url, ttlMs: 2000, log: (it) => logged.push(it) });
     assert.equal(tokens[1], tokens[0]);
-    assert.match(said.join(), /event loop was blocked/);
+    assert.match(logged.join(), /event loop was blocked/);
   });
 }
 

@@ -1,15 +1,15 @@
 /** One wait for the election and the tenure that follows, at one port or at several in turn. */
 
-import type { Application } from './application.js';
-import { hasCode, mayPass, Refused } from './errors.js';
-import type { Port, Told } from './port.js';
-import type { Ports } from './ports.js';
-import { abortAfter, Changes, now, onAbort, within } from './time.js';
+import type { CandidateRequest } from './candidate-request.js';
+import { hasCode, isRetryable, Refused } from './errors.js';
+import type { Port, PortMessage } from './port.js';
+import type { PortSelector } from './port-selector.js';
+import { abortAfter, Notifier, now, onAbort, withTimeout } from './time.js';
 
 /** A port answers a campaign within this time, also when its store does not. */
 const FIRST_WORD_MS = 10_000;
 /** A port says something to a candidate every 15 s, or at each renewal. */
-const SILENCE_MS = 30_000;
+const STREAM_IDLE_TIMEOUT_MS = 30_000;
 
 /** One `PUT`. It is broken when its signal is aborted, and the reason says why. */
 interface Connection {
@@ -19,8 +19,8 @@ interface Connection {
 
 const isLength = (ms: unknown): ms is number => Number.isFinite(ms) && (ms as number) > 0;
 
-export class Contest {
-  readonly changes = new Changes();
+export class Candidacy {
+  readonly changes = new Notifier();
   /** The token of the first `elected` line. A contest works under no other. */
   token: bigint | undefined;
   /** Until when the body may act, by `now`. */
@@ -34,8 +34,8 @@ export class Contest {
   /** The lease that is in force. */
   ttlMs: number;
 
-  readonly #wanted: Application;
-  readonly #ports: Ports;
+  readonly #request: CandidateRequest;
+  readonly #selector: PortSelector;
   readonly #closed = new AbortController();
   #hangMs: number;
   #connection: Connection | undefined;
@@ -44,10 +44,10 @@ export class Contest {
   #named: bigint | undefined;
   #isMoving = false;
 
-  constructor(wanted: Application, ports: Ports) {
-    this.#wanted = wanted;
-    this.#ports = ports;
-    this.ttlMs = this.#hangMs = wanted.ttlMs;
+  constructor(request: CandidateRequest, ports: PortSelector) {
+    this.#request = request;
+    this.#selector = ports;
+    this.ttlMs = this.#hangMs = request.ttlMs;
   }
 
   /** The body is told to stop when only this much of the lease is left. */
@@ -62,7 +62,7 @@ export class Contest {
 
   /** Contends at the present port, and goes on checking until `close`. */
   async open(signal: AbortSignal | undefined): Promise<void> {
-    await this.#connect(FIRST_WORD_MS + (this.#wanted.waitMs ?? 0), signal);
+    await this.#connect(FIRST_WORD_MS + (this.#request.waitMs ?? 0), signal);
     this.#keep().catch((error) => this.#finish('disconnected', error));
   }
 
@@ -72,11 +72,11 @@ export class Contest {
     await this.changes.until(() => !this.#isMoving, Math.min(this.#patienceMs, this.deadline - now()));
     this.#closed.abort();
     this.deadline = 0;
-    this.changes.tell();
+    this.changes.notify();
     if (!this.#connection) return;
     const { port, life } = this.#connection;
     const release = (token: bigint | undefined) =>
-      within(this.#patienceMs, undefined, (signal) => port.release(this.#wanted, token, signal));
+      withTimeout(this.#patienceMs, undefined, (signal) => port.release(this.#request, token, signal));
     const named = this.#named;
     try {
       // Without a token or a connection, the candidate of this id may be another process.
@@ -91,14 +91,14 @@ export class Contest {
   }
 
   async #connect(answerMs: number, signal: AbortSignal | undefined): Promise<void> {
-    const port = this.#ports.present;
-    const can = await within(this.#patienceMs, signal, (signal) => port.abilities(signal));
-    const query = this.#wanted.query(port, can, this.#key);
+    const port = this.#selector.current;
+    const can = await withTimeout(this.#patienceMs, signal, (signal) => port.features(signal));
+    const query = this.#request.query(port, can, this.#key);
     const connection = { port, life: new AbortController() };
     const cancels = [abortAfter(answerMs, connection.life), onAbort(signal, () => connection.life.abort())];
     try {
       this.wasSent = true;
-      const lines = await port.contend(this.#wanted, query, connection.life.signal);
+      const lines = await port.contend(this.#request, query, connection.life.signal);
       this.#connection = connection;
       void this.#listen(connection, lines);
     } finally {
@@ -106,8 +106,8 @@ export class Contest {
     }
   }
 
-  async #listen({ life }: Connection, lines: AsyncIterable<Told>): Promise<void> {
-    const watch = () => abortAfter(SILENCE_MS + this.ttlMs, life);
+  async #listen({ life }: Connection, lines: AsyncIterable<PortMessage>): Promise<void> {
+    const watch = () => abortAfter(STREAM_IDLE_TIMEOUT_MS + this.ttlMs, life);
     let cancel = watch();
     try {
       for await (const line of lines) {
@@ -121,11 +121,11 @@ export class Contest {
       life.abort(error);
     }
     cancel();
-    this.changes.tell();
+    this.changes.notify();
   }
 
   /** No line gives time: it may have waited in a buffer. */
-  #hear({ event, token, ttl_ms, hang_ms, why }: Told): void {
+  #hear({ event, token, ttl_ms, hang_ms, why }: PortMessage): void {
     if (event === 'contends') {
       if (isLength(ttl_ms)) this.ttlMs = ttl_ms;
       this.#hangMs = isLength(hang_ms) ? hang_ms : this.ttlMs;
@@ -141,14 +141,14 @@ export class Contest {
       const title = 'the store does not let this candidate contend';
       throw new Refused({ title, detail: String(why), next: 'wait', code: 'refused', retryable: true });
     }
-    this.changes.tell();
+    this.changes.notify();
   }
 
-  #finish(end: NonNullable<Contest['end']>, failure?: unknown): void {
+  #finish(end: NonNullable<Candidacy['end']>, failure?: unknown): void {
     if (end === 'lost') [this.deadline, this.#key] = [0, undefined];
     if (this.end !== 'lost') this.end = end;
     this.failure ??= failure;
-    this.changes.tell();
+    this.changes.notify();
   }
 
   async #keep(): Promise<void> {
@@ -162,7 +162,7 @@ export class Contest {
         if (!(await this.#move(failure))) return;
       } finally {
         this.#isMoving = false;
-        this.changes.tell();
+        this.changes.notify();
       }
     }
   }
@@ -175,10 +175,10 @@ export class Contest {
       const hangMs = this.#hangMs;
       const asked = now();
       try {
-        const answer = await within(this.ttlMs / 4, life.signal, (signal) => port.check(this.#wanted, signal));
+        const answer = await withTimeout(this.ttlMs / 4, life.signal, (signal) => port.check(this.#request, signal));
         if (isGone()) break;
         misses = 0;
-        this.#ports.answered();
+        this.#selector.succeeded();
         if (token !== undefined) this.#believe(answer, asked);
       } catch (error) {
         if (isGone()) break;
@@ -200,30 +200,30 @@ export class Contest {
   }
 
   /** Counts from before the question, so that no delay makes it believe too long. */
-  #believe({ leads, token, valid_ms, ttl_ms, resume }: Told, asked: number): void {
+  #believe({ leads, token, valid_ms, ttl_ms, resume }: PortMessage, asked: number): void {
     if (this.end === 'lost' || leads !== true || token !== this.token || !isLength(valid_ms)) return;
     // A leadership whose deadline has passed learns that first, and stays over.
-    this.changes.tell();
+    this.changes.notify();
     if (isLength(ttl_ms)) this.ttlMs = ttl_ms;
     if (typeof resume === 'string') this.#key = resume;
     this.deadline = Math.max(this.deadline, asked + valid_ms);
-    this.changes.tell();
+    this.changes.notify();
   }
 
   /** A check and its pause take half a lease at most, if this process gets to run. */
   #noteStall(ms: number): void {
     if (ms <= this.ttlMs / 2) return;
-    const what = `the leader of ${this.#wanted.election} did not get to renew for ${Math.round(ms)} ms`;
+    const what = `the leader of ${this.#request.election} did not get to renew for ${Math.round(ms)} ms`;
     const why = 'the event loop was blocked, or the process stood still';
     const next = 'An `await` that waits for nothing blocks it too: add `await setImmediate()` of node:timers/promises';
-    this.#ports.logRarely('stall', `${what}: ${why}. ${next}, or raise ttlMs`);
+    this.#selector.logThrottled('stall', `${what}: ${why}. ${next}, or raise ttlMs`);
   }
 
   /** Goes on with the tenure at the next port that takes it. Gives whether one did. */
   async #move(cause: unknown): Promise<boolean> {
     const { signal } = this.#closed;
     for (let failure = cause; ; ) {
-      await this.#ports.failed(failure, signal);
+      await this.#selector.failed(failure, signal);
       if (signal.aborted) return false;
       try {
         await this.#connect(Math.max(this.ttlMs / 2, this.#patienceMs), signal);
@@ -232,7 +232,7 @@ export class Contest {
         failure = error;
       }
       // While the lease lasts, the next port may do what this one refuses.
-      const isHopeless = !mayPass(failure) && now() >= this.deadline;
+      const isHopeless = !isRetryable(failure) && now() >= this.deadline;
       if (hasCode(failure, 'tenure_over') || (isHopeless && hasCode(failure, 'too_old'))) {
         this.#finish('lost');
         return false;

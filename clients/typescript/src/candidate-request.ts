@@ -35,7 +35,7 @@ function millis(name: string, ms: number, least: number): number {
   throw badOption(`${name} cannot be ${ms}`, 'it counts milliseconds', `give a whole number of ${least} or more`);
 }
 
-export class Application implements Candidate {
+export class CandidateRequest implements Candidate {
   readonly id: string;
   readonly ttlMs: number;
   /** Undefined for a candidate that waits for ever. */

@@ -1,0 +1,101 @@
+/** Tries the ports in round-robin order, and logs outages. */
+
+import { badOption, hasCode, messageOf } from './errors.js';
+import { HttpPort } from './http.js';
+import type { ConnectOptions } from './options.js';
+import type { Port } from './port.js';
+import { now, sleep } from './time.js';
+
+type Log = (message: string) => void;
+
+const MAX_BACKOFF_MS = 400;
+const LOG_INTERVAL_MS = 60_000;
+
+const toConsole: Log = (message) => console.warn(`tenure: ${message}`);
+/** By logger: when each ongoing problem was logged, so that a hundred campaigns log it only once. */
+const loggedProblems = new WeakMap<Log, Map<string, number>>();
+
+function resolvePorts(options: ConnectOptions): Port[] {
+  if (options.store) return [options.store.port];
+  const given = options.url ?? (process.env.TENURE_HTTP?.trim() || '127.0.0.1:7480');
+  const urls = [given].flat().flatMap((list) => list.split(/[\s,]+/).filter(Boolean));
+  if (urls.length === 0) throw badOption('no port is configured', 'the list of URLs is empty', 'name one');
+  return urls.map((url) => new HttpPort(url, options));
+}
+
+export class PortSelector {
+  readonly #all: Port[];
+  readonly #log: Log;
+  readonly #logged: Map<string, number>;
+  readonly #names: string;
+  #index = 0;
+  #failures = 0;
+  #refusal: string | undefined;
+
+  constructor(options: ConnectOptions) {
+    this.#all = resolvePorts(options);
+    this.#names = this.#all.map((port) => port.name).join(', ');
+    this.#log = options.log ?? toConsole;
+    this.#logged = loggedProblems.get(this.#log) ?? new Map();
+    loggedProblems.set(this.#log, this.#logged);
+  }
+
+  get current(): Port {
+    return this.#all[this.#index % this.#all.length] as Port;
+  }
+
+  get count(): number {
+    return this.#all.length;
+  }
+
+  /** Whether every port has failed since the last success. */
+  get allFailed(): boolean {
+    return this.#failures >= this.#all.length;
+  }
+
+  /** Returns to the first port, which should be the nearest. */
+  rewind(): void {
+    this.#index = 0;
+  }
+
+  succeeded(): void {
+    this.#failures = 0;
+    this.#refusal = undefined;
+    if (this.#logged.delete(this.#names)) this.log(`${this.current.name} is reachable`);
+  }
+
+  /** Moves to the next port, with exponential backoff. */
+  async failed(error: unknown, signal: AbortSignal | undefined): Promise<void> {
+    this.#failures += 1;
+    if (hasCode(error, 'duplicate', 'banned')) {
+      // Every port would respond the same.
+      if (this.#refusal !== error.code) this.log(`retrying after a rejection: ${error.message}`);
+      this.#refusal = error.code;
+    } else {
+      this.#index += 1;
+      // The first failure may only be a closed connection, so it does not count.
+      if (this.#failures > this.#all.length && !this.#logged.has(this.#names)) {
+        this.#logged.set(this.#names, now());
+        const next = 'Is `tenure node --http` or `tenure agent` running there?';
+        this.log(`no port is reachable at ${this.#names}, retrying: ${messageOf(error)}. ${next}`);
+      }
+    }
+    const rounds = Math.floor(this.#failures / this.#all.length);
+    await sleep(Math.min(MAX_BACKOFF_MS, 20 * 2 ** rounds) * (0.5 + Math.random() / 2), signal);
+  }
+
+  log(message: string): void {
+    try {
+      this.#log(message);
+    } catch {
+      // A logger that throws must not end the checks while a body runs.
+    }
+  }
+
+  /** Logs at most one message per subject and minute. */
+  logThrottled(subject: string, message: string): void {
+    if (now() - (this.#logged.get(subject) ?? -LOG_INTERVAL_MS) < LOG_INTERVAL_MS) return;
+    this.#logged.set(subject, now());
+    this.log(message);
+  }
+}
