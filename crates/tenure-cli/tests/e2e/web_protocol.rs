@@ -136,7 +136,10 @@ fn own_pid() -> String {
 fn only_the_process_that_holds_the_connection_is_watched_and_may_be_busy() {
     let cluster = cluster(1);
     let web = Web::of(&cluster, "n1");
-    assert_eq!(web.get("/v1").ok()["can"], json!([&CAPABILITIES[..], &["resume"]].concat()));
+    assert_eq!(
+        web.get("/v1").ok()["can"],
+        json!([&CAPABILITIES[..], &["resume", "late_result"]].concat())
+    );
     let (pid, parent) = (std::process::id(), std::os::unix::process::parent_id());
     for (id, claim, ends, hang) in [
         ("a", own_pid(), "process", 900_000),
@@ -390,6 +393,49 @@ fn port_without_quorum_rejects_early_and_releases_its_waiting_candidates() {
     assert_eq!(attempt.err().unwrap(), "no_quorum");
     assert!(sent.elapsed() < Duration::from_secs(5), "it waited for the default timeout");
     waiting.hears("left");
+}
+
+#[test]
+fn single_attempts_are_recorded_as_runs() {
+    let cluster = cluster(3);
+    let web = Web::of(&cluster, "n1");
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let elector = runtime.block_on(tenure::Elector::connect(&cluster.url())).unwrap();
+    let last_run_becomes = |expected: &str| {
+        until(expected, || {
+            let job = runtime.block_on(elector.job("jobs")).ok()??;
+            let run = job.last_run()?;
+            (format!("{} {} {}", run.slot, run.host, run.result) == expected).then_some(())
+        });
+    };
+    let attempt = |query: &str| {
+        let mut client = Client::contend(&web, "a", &format!("{LONG}&resumable=true&{query}"));
+        let (token, key) = client.leads();
+        (client, token, key)
+    };
+    let release = |mut client: Client, token: u64, query: &str| {
+        client.web.ask(&format!("DELETE {PATH}/a?token={token}{query}"), "", "").ok();
+        client.hears("left");
+    };
+
+    // Without a promise of a result there is no run, which would count as lost.
+    let (client, token, _) = attempt("slot=1");
+    release(client, token, "");
+    assert_eq!(runtime.block_on(elector.job("jobs")).unwrap(), None);
+    web.post(&format!("{PATH}/a/result?token={token}&result=ok&slot=1"), "").ok();
+    last_run_becomes("1 a succeeded");
+
+    let (client, token, _) = attempt("slot=2&run=true");
+    last_run_becomes("2 a running");
+    release(client, token, "");
+    last_run_becomes("2 a lost");
+
+    let (first, token, key) = attempt("slot=3&run=true");
+    last_run_becomes("3 a running");
+    let moved = Client::resume(&Web::of(&cluster, "n2"), "a", &key).unwrap();
+    drop(first);
+    release(moved, token, "&result=failed&error=no+database");
+    last_run_becomes("3 a failed");
 }
 
 /// The first command of the packages' READMEs.

@@ -1,10 +1,12 @@
-//! What a client asks for when it contends, and what this port makes of that.
+//! Parses and validates the `PUT` request with which a client contends.
 
 use std::time::Duration;
 
 use serde_json::{Value as Json, json};
 use tenure::Ticket;
-use tenure_core::{CandidateId, ElectionName, Value, timing::Ttl};
+use tenure_core::{CandidateId, ElectionName, Moment, Value, timing::Ttl};
+use tenure_quorum::clock;
+use tokio::time::{Instant, timeout_at};
 
 use super::{
     asked::Target,
@@ -17,11 +19,13 @@ use super::{
 use crate::json::millis;
 
 /// A lease must outlive a change of the quorum leader.
-const TIMEOUTS: u32 = 3;
-/// Longest `hang_ms` and `wait_ms`.
-const LONGEST: Duration = Duration::from_secs(24 * 60 * 60);
+const MIN_ELECTION_TIMEOUTS: u32 = 3;
+/// Upper limit of `hang_ms`, `wait_ms` and `timeout_ms`.
+const MAX_DURATION: Duration = Duration::from_secs(24 * 60 * 60);
+/// How long a request waits for the store, unless it has `timeout_ms`.
+pub(super) const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
-const PARAMETERS: [&str; 14] = [
+const PARAMETERS: [&str; 18] = [
     "ttl_ms",
     "value",
     "priority",
@@ -34,11 +38,15 @@ const PARAMETERS: [&str; 14] = [
     "hang_ms",
     "wait_ms",
     "slot",
+    "slot_since",
     "resumable",
     "resume",
+    "grant",
+    "run",
+    "timeout_ms",
 ];
 
-/// One client's wish to lead.
+/// One client's request to lead.
 #[derive(Debug)]
 pub(super) struct Application {
     pub(super) election: ElectionName,
@@ -55,10 +63,32 @@ pub(super) struct Application {
     pub(super) wait: Option<Duration>,
     /// The client leads only if this slot is not taken.
     pub(super) slot: Option<Value>,
+    /// The client does not know the exact slot of its work: it is this one, `slot`, or one between.
+    pub(super) slot_since: Option<Value>,
     /// Checks give the client a ticket.
     pub(super) wants_ticket: bool,
     /// The tenure that the client had at another port.
     pub(super) ticket: Option<Ticket>,
+    /// With `grant=true`: when the request arrived. The validity in the first line counts from here.
+    pub(super) grant_from: Option<Moment>,
+    /// The client will report the result of its work.
+    pub(super) reports_run: bool,
+    /// The client sent `timeout_ms`, so it tries other ports when this one has no quorum.
+    pub(super) fails_over: bool,
+    /// When the request fails unless the store has responded.
+    pub(super) store_deadline: Instant,
+}
+
+/// Fails with 503 if the store has not responded by the deadline.
+pub(super) async fn by_deadline<T>(
+    deadline: Instant,
+    response: impl Future<Output = T>,
+) -> Result<T, Problem> {
+    timeout_at(deadline, response).await.map_err(|_| store_timed_out())
+}
+
+pub(super) fn store_timed_out() -> Problem {
+    Problem::no_quorum("the store did not respond to this port in time")
 }
 
 /// `GET /v1`: a client sends only what is listed, since other parameters are refused.
@@ -66,9 +96,10 @@ pub(super) fn abilities(state: &State) -> Json {
     let mut can = Vec::new();
     if state.takes_candidates().is_ok() {
         can.extend(["candidates", "pid", "hang_ms", "wait_ms", "slot"]);
+        can.extend(["grant", "port", "timeout_ms", "result", "slot_since"]);
     }
     if state.is_at_quorum() {
-        can.push("resume");
+        can.extend(["resume", "late_result"]);
     }
     json!({ "version": env!("CARGO_PKG_VERSION"), "store": state.store(), "can": can })
 }
@@ -80,28 +111,34 @@ impl Application {
         asked: &Target,
         caller: Caller,
     ) -> Result<Self, Problem> {
+        let received = clock::moment();
         asked.knows(&PARAMETERS)?;
+        let timeout = duration(asked, "timeout_ms")?;
+        let store_deadline = Instant::now() + timeout.unwrap_or(STORE_TIMEOUT);
         let ticket: Option<Ticket> = asked.value("resume")?;
         if ticket.is_some() && !state.is_at_quorum() {
             return Err(Problem::only_leases("a tenure there ends with the port that holds it"));
         }
         let ttl = match ticket {
             Some(ticket) => ticket.ttl,
-            None => lease(state, asked).await?,
+            None => by_deadline(store_deadline, lease(state, asked)).await??,
         };
         let process = process(asked, caller).await?;
         let checks = asked.value("checks")?.unwrap_or(false);
-        let hang = length(asked, "hang_ms")?;
+        let hang = duration(asked, "hang_ms")?;
         let wants_ticket = ticket.is_some() || asked.value("resumable")?.unwrap_or(false);
-        if !checks && (hang.is_some() || wants_ticket) {
-            let why = "hang_ms, resumable and resume are for a client that checks its lease";
+        let wants_grant = asked.value("grant")?.unwrap_or(false);
+        if !checks && (hang.is_some() || wants_ticket || wants_grant) {
+            let why = "hang_ms, grant, resumable and resume are for a client that checks its lease";
             return Err(Problem::bad("the request lacks checks=true", why, "add it"));
         }
         // Only silence tells that another machine has vanished.
         let hang = hang.filter(|_| process.is_some()).unwrap_or_default().max(ttl.get());
         // A client that moves may repeat its whole request: it has waited, and has its slot.
-        let slot = slot(asked)?.filter(|_| ticket.is_none());
-        let wait = length(asked, "wait_ms")?.filter(|_| ticket.is_none());
+        let slot_since = slot(asked, "slot_since")?;
+        let slot = slot(asked, "slot")?.filter(|_| ticket.is_none());
+        let wait = duration(asked, "wait_ms")?.filter(|_| ticket.is_none());
+        let is_single = wait.is_some() || slot.is_some();
         Ok(Self {
             value: asked.text("value").unwrap_or(id.as_str()).to_owned(),
             election,
@@ -112,26 +149,32 @@ impl Application {
             process,
             hang: checks.then_some(hang),
             wait: wait.or(slot.as_ref().map(|_| Duration::ZERO)),
+            slot_since: slot_since
+                .filter(|since| slot.as_ref().is_some_and(|slot| since.as_str() < slot.as_str())),
             slot,
             wants_ticket: wants_ticket && state.is_at_quorum(),
             ticket,
+            grant_from: wants_grant.then_some(received),
+            reports_run: asked.value("run")?.unwrap_or(false) && (is_single || ticket.is_some()),
+            fails_over: timeout.is_some(),
+            store_deadline,
         })
     }
 }
 
-fn length(asked: &Target, name: &str) -> Result<Option<Duration>, Problem> {
+fn duration(asked: &Target, name: &str) -> Result<Option<Duration>, Problem> {
     match asked.value(name)?.map(Duration::from_millis) {
-        Some(length) if length > LONGEST => {
-            let next = format!("{name}={} or less", millis(LONGEST));
+        Some(length) if length > MAX_DURATION => {
+            let next = format!("{name}={} or less", millis(MAX_DURATION));
             Err(Problem::bad(format!("{name} is too long"), "a day is the longest", next))
         }
         length => Ok(length),
     }
 }
 
-fn slot(asked: &Target) -> Result<Option<Value>, Problem> {
+fn slot(asked: &Target, name: &str) -> Result<Option<Value>, Problem> {
     let refuse = |why: String| Problem::bad("that is no slot", why, "slot=2026-11-21T05:00");
-    match asked.text("slot") {
+    match asked.text(name) {
         Some("") => Err(refuse(String::from("it is empty"))),
         text => text.map(Value::new).transpose().map_err(|error| refuse(error.to_string())),
     }
@@ -150,7 +193,7 @@ async fn lease(state: &State, asked: &Target) -> Result<Ttl, Problem> {
         // Connecting says whether the store can keep it.
         Source::Leases(..) => None,
     };
-    let least = least.unwrap_or_default() * TIMEOUTS;
+    let least = least.unwrap_or_default() * MIN_ELECTION_TIMEOUTS;
     let usual = || Ttl::new(least).unwrap_or(Ttl::USUAL).max(Ttl::USUAL);
     let ttl = ttl.unwrap_or_else(usual);
     if ttl.get() < least {

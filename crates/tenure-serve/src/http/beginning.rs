@@ -1,21 +1,17 @@
-//! What happens before a candidate's answer begins. Until then a refusal has a status of its own.
-
-use std::time::Duration;
+//! The steps before a candidate's response starts, while a refusal can still set the HTTP status.
 
 use hyper::StatusCode;
 use tenure::{Campaign, Elector, Error, Leadership, Loss, Lost, Taken, Ticket};
+use tenure_core::{Value, ledger::Refusal};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{
-    application::Application,
-    candidates::{FAREWELL, LOOK, Registration},
+    application::{Application, STORE_TIMEOUT, by_deadline, store_timed_out},
+    candidates::{DUPLICATE_ADVICE, FAREWELL, LOOK, Registration},
     problem::Problem,
 };
 
-/// Longest wait for the first word of the store.
-const FIRST_WORD: Duration = Duration::from_secs(5);
-
-/// Waits until the candidate may hear that it contends, and gives its tenure if it leads by then.
+/// Waits until the response may start. Also returns the leadership if the candidate has won by then.
 pub(super) async fn begin(
     mut campaign: Campaign,
     wanted: &Application,
@@ -23,7 +19,18 @@ pub(super) async fn begin(
     elector: &Elector,
 ) -> Result<(Campaign, Option<Leadership>), Problem> {
     let begun = Instant::now();
-    let first = first_word(&mut campaign).await?;
+    let Ok(first) = timeout_at(wanted.store_deadline, registered(&mut campaign)).await else {
+        if wanted.ticket.is_none() {
+            // A slow store may still grant the election, and nobody would use or release it.
+            let elector = elector.clone();
+            tokio::spawn(async move {
+                campaign.withdraw(STORE_TIMEOUT).await;
+                drop(elector);
+            });
+        }
+        return Err(store_timed_out());
+    };
+    let first = first?;
     if let Some(ticket) = wanted.ticket {
         compare(ticket, wanted, elector).await?;
     }
@@ -36,7 +43,10 @@ pub(super) async fn begin(
                 elected.map_err(|_| not_elected(wanted))?.map_err(|error| failed(&error))?
             }
         };
-        take_slot(&leadership, wanted).await.map(|()| leadership)
+        for slot in wanted.slot_since.iter().chain(&wanted.slot) {
+            take_slot(&leadership, slot, wanted).await?;
+        }
+        Ok(leadership)
     };
     let leads = tokio::select! {
         biased;
@@ -53,24 +63,20 @@ pub(super) async fn begin(
     }
 }
 
-/// Waits until the store lets it wait, elects it, or refuses it.
-async fn first_word(campaign: &mut Campaign) -> Result<Option<Leadership>, Problem> {
-    let deadline = Instant::now() + FIRST_WORD;
-    while campaign.position().is_none() && Instant::now() < deadline {
+/// Waits until the store has queued, elected or refused the candidate.
+async fn registered(campaign: &mut Campaign) -> Result<Option<Leadership>, Problem> {
+    while campaign.position().is_none() {
         if let Ok(elected) = timeout(LOOK, campaign.elected()).await {
             return elected.map(Some).map_err(|error| failed(&error));
         }
     }
-    if campaign.position().is_some() {
-        return Ok(None);
-    }
-    Err(Problem::no_quorum(format!("no answer to the campaign within {FIRST_WORD:?}")))
+    Ok(None)
 }
 
 /// A ticket that names a longer lease than its session has would make this port promise too much.
 async fn compare(ticket: Ticket, wanted: &Application, elector: &Elector) -> Result<(), Problem> {
-    let seen = timeout(FIRST_WORD, elector.leader(wanted.election.as_str())).await;
-    let seen = seen.ok().and_then(Result::ok);
+    let seen = elector.leader(wanted.election.as_str());
+    let seen = by_deadline(wanted.store_deadline, seen).await?.ok();
     match seen.as_ref().and_then(|seen| seen.view.leader()).filter(|it| it.token == ticket.token) {
         Some(leader) if leader.ttl == ticket.ttl => Ok(()),
         Some(_) => {
@@ -85,14 +91,17 @@ async fn compare(ticket: Ticket, wanted: &Application, elector: &Elector) -> Res
     }
 }
 
-async fn take_slot(leadership: &Leadership, wanted: &Application) -> Result<(), Problem> {
-    let Some(slot) = &wanted.slot else { return Ok(()) };
+async fn take_slot(
+    leadership: &Leadership,
+    slot: &Value,
+    wanted: &Application,
+) -> Result<(), Problem> {
     let unknown = |why: String| {
         let what = format!("slot {slot} may be taken now, with its work not done");
         let next = "ask again: if the answer is slot_taken, look whether the work was done";
         Problem::new(StatusCode::GATEWAY_TIMEOUT, "unknown_outcome", what, why, next)
     };
-    match timeout(FIRST_WORD, leadership.take(slot.as_str())).await {
+    match timeout(STORE_TIMEOUT, leadership.take(slot.as_str())).await {
         Ok(Ok(Taken::Ours)) => Ok(()),
         Ok(Ok(Taken::Before(taken))) => Err(Problem::new(
             StatusCode::CONFLICT,
@@ -102,7 +111,7 @@ async fn take_slot(leadership: &Leadership, wanted: &Application) -> Result<(), 
             "skip this work; slots are compared byte by byte",
         )),
         Ok(Err(error)) => Err(unknown(error.to_string())),
-        Err(_) => Err(unknown(format!("the store gave no answer within {FIRST_WORD:?}"))),
+        Err(_) => Err(unknown(format!("the store did not respond within {STORE_TIMEOUT:?}"))),
     }
 }
 
@@ -118,6 +127,9 @@ pub(super) fn not_elected(wanted: &Application) -> Problem {
 
 pub(super) fn failed(error: &Error) -> Problem {
     match error {
+        Error::Refused(refusal @ Refusal::DuplicateCandidate { .. }) => {
+            Problem { next: DUPLICATE_ADVICE.to_owned(), ..Problem::refused(refusal) }
+        }
         Error::Refused(refusal) => Problem::refused(refusal),
         Error::Client(error) => error.clone().into(),
         // No renewal was answered: the tenure may last.

@@ -16,28 +16,29 @@
 //! valid_ms`, however long either way took. On this machine both have the same clock, that of
 //! `/proc/uptime`, and each line says until when it may be believed by that.
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use hyper::Response;
 use serde_json::json;
 use tenure::{Campaign, Elector, Error, Leadership};
-use tenure_core::{CandidateId, ElectionName, Moment, Token};
+use tenure_core::{CandidateId, ElectionName, Moment, Token, View};
 use tenure_quorum::{clock, transport::this_host};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
-    application::Application,
+    application::{Application, by_deadline},
     beginning::{begin, failed, not_elected},
     body::Body,
-    candidates::{FAREWELL, LOOK, Registration},
+    candidates::{FAREWELL, LOOK, PORT_ID, Registration},
     lines::Lines,
     problem::Problem,
+    runs::Recorder,
     state::State,
 };
-use crate::json::millis;
+use crate::{json::millis, near::PROBE};
 
-/// A client that waits is told so this often: programs and proxies give silent connections up.
-const SIGN: Duration = Duration::from_secs(15);
+/// Maximum time between two lines: clients and proxies close idle connections.
+const KEEPALIVE: Duration = Duration::from_secs(15);
 /// After the connection of a client with a ticket, its word that the work has stopped may still come.
 const LAST_WORD: Duration = Duration::from_millis(500);
 
@@ -55,17 +56,20 @@ pub(super) async fn contend(
     wanted: Application,
     place: OwnedSemaphorePermit,
 ) -> Result<Response<Body>, Problem> {
-    // Who tries once under the id of the holder, as a second thread may, is not elected.
+    // A single attempt under the holder's id, for example from a second thread, is simply not elected.
+    // A client that fails over needs to know, because the duplicate may be its own earlier request.
+    let tries_once = wanted.wait.is_some_and(|wait| wait.is_zero());
     let refused = |problem: Problem| match problem.code {
-        "duplicate" if wanted.wait.is_some_and(|wait| wait.is_zero()) => not_elected(&wanted),
+        "duplicate" if tries_once && !wanted.fails_over => not_elected(&wanted),
         _ => problem,
     };
     let key = (wanted.election.clone(), wanted.id.clone());
     let shared = state.candidates.enter(&key, wanted.ticket).await.map_err(refused)?;
     // Whatever happens from here on, the id is free again at the end.
     let entry = Entry { state, key };
-    let elector = entry.state.elector(wanted.ttl, wanted.ticket).await;
-    let elector = elector.map_err(|error| failed(&error))?;
+    let elector = entry.state.elector(wanted.ttl, wanted.ticket);
+    let elector =
+        by_deadline(wanted.store_deadline, elector).await?.map_err(|error| failed(&error))?;
     entry.state.leads.count_renewals(&elector);
     let campaign = elector
         .campaign(wanted.election.as_str(), wanted.id.as_str())
@@ -126,6 +130,8 @@ enum Wakeup {
     Silent,
     /// The client has come again with its ticket.
     Replaced,
+    /// This port cannot get a waiting candidate elected, and another one may.
+    NoQuorum,
 }
 
 /// What follows a tenure.
@@ -140,9 +146,14 @@ impl Contest {
     async fn run(mut self, elector: Elector, mut campaign: Campaign, first: Option<Leadership>) {
         let Application { election, id, ttl, hang, process, .. } = &self.wanted;
         let ends = if process.is_some() { "process" } else { "lease" };
-        let begun = json!({ "event": "contends", "election": election, "id": id,
+        let mut begun = json!({ "event": "contends", "election": election, "id": id,
             "ttl_ms": millis(ttl.get()), "hang_ms": hang.map(millis), "ends": ends,
-            "position": campaign.position(), "boot": this_host().boot });
+            "position": campaign.position(), "boot": this_host().boot, "port": *PORT_ID });
+        if let Some(received) = self.wanted.grant_from
+            && let Some(promise) = self.shared.promise()
+        {
+            promise.add_to(&mut begun, received, self.entry.state.drift);
+        }
         self.lines.say(&begun);
         let mut next = first;
         let sequel = loop {
@@ -157,7 +168,7 @@ impl Contest {
                     _ => break Sequel::Leave,
                 },
             };
-            match self.lead(leadership).await {
+            match self.lead(leadership, &elector).await {
                 Sequel::Contend if self.wanted.wait.is_none() => {}
                 sequel => break sequel,
             }
@@ -173,24 +184,27 @@ impl Contest {
     }
 
     async fn wait(&mut self, campaign: &mut Campaign) -> Wakeup {
-        let mut signs = tokio::time::interval(SIGN);
-        signs.tick().await;
+        let mut keepalive = tokio::time::interval(KEEPALIVE);
+        keepalive.tick().await;
+        let Self { wanted, shared, lines, entry, .. } = self;
+        let mut no_quorum = pin!(quorum_lost(&entry.state, wanted));
         loop {
-            let Self { wanted, shared, lines, .. } = self;
             tokio::select! {
                 elected = campaign.elected() => return Wakeup::Elected(elected),
                 ended = ended(wanted, shared, lines) => return ended,
-                _ = signs.tick() => {}
+                () = &mut no_quorum, if wanted.fails_over => return Wakeup::NoQuorum,
+                _ = keepalive.tick() => {}
             }
             lines.say(&json!({ "event": "waits", "position": campaign.position() }));
         }
     }
 
     /// One tenure.
-    async fn lead(&mut self, leadership: Leadership) -> Sequel {
+    async fn lead(&mut self, leadership: Leadership, elector: &Elector) -> Sequel {
+        let recorder = Recorder::start(leadership.lead(), &self.wanted);
         let token = leadership.token();
         self.shared.lock().lead = Some(leadership.lead());
-        let mut renewals = tokio::time::interval(self.wanted.ttl.renew_interval());
+        let mut renewals = tokio::time::interval(self.wanted.ttl.renew_interval().min(KEEPALIVE));
         renewals.tick().await;
         self.tell("elected", token);
         let mut asked = false;
@@ -217,11 +231,17 @@ impl Contest {
         if let Wakeup::Lost(why) = ending {
             self.lines.say(&json!({ "event": "lost", "token": token, "reason": why }));
         }
-        self.end(leadership, &ending).await
+        let sequel = self.await_stop(&ending).await;
+        if !matches!(sequel, Sequel::Abandon) {
+            let result = self.shared.lock().result.take();
+            recorder.finish(result, elector).await;
+            leadership.resign();
+        }
+        sequel
     }
 
-    /// Gives a tenure up when its work has stopped for sure.
-    async fn end(&self, leadership: Leadership, ending: &Wakeup) -> Sequel {
+    /// Waits until the work has certainly stopped, or the tenure must be left to another port.
+    async fn await_stop(&self, ending: &Wakeup) -> Sequel {
         let is_lost = matches!(ending, Wakeup::Lost(_));
         let (told, has_ticket) = {
             let mut known = self.shared.lock();
@@ -245,8 +265,9 @@ impl Contest {
             tracing::info!(%election, %id, "a leader has left this port: it goes on at another, or its lease ends");
             return Sequel::Abandon;
         }
-        (known.lead, known.ticket, known.over) = (None, None, false);
-        leadership.resign();
+        known.lead = None;
+        known.ticket = None;
+        known.over = false;
         if is_lost && !has_stopped && !known.stopped { Sequel::Contend } else { Sequel::Leave }
     }
 
@@ -279,6 +300,17 @@ impl Contest {
             () = self.shared.replace.notified() => false,
             () = over => false,
         }
+    }
+}
+
+/// Returns when this port has had no view of the election at two polls, a lease apart.
+async fn quorum_lost(state: &State, wanted: &Application) {
+    let mut failures = 0;
+    while failures < 2 {
+        tokio::time::sleep(wanted.ttl.get()).await;
+        let sighting = tokio::time::timeout(PROBE, state.way.view(&wanted.election)).await;
+        let has_view = matches!(sighting, Ok(Ok(sighting)) if sighting.view != View::Unknown);
+        failures = if has_view { 0 } else { failures + 1 };
     }
 }
 

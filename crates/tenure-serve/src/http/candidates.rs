@@ -3,24 +3,29 @@
 
 use std::{
     collections::BTreeMap,
+    hash::{BuildHasher, RandomState},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, LazyLock, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
-use hyper::StatusCode;
+use hyper::{
+    Response, StatusCode,
+    header::{CONNECTION, HeaderValue},
+};
 use serde_json::{Value, json};
 use tenure::{Lead, Ticket};
 use tenure_core::{
     CandidateId, ElectionName, Moment, Token,
     timing::{Drift, Ttl, holder_deadline},
+    work::RunResult,
 };
 use tenure_quorum::clock;
 use tokio::sync::Notify;
 
-use super::{leads::OwnTenure, problem::Problem, process::Process};
+use super::{asked::Target, body::Body, leads::OwnTenure, problem::Problem, process::Process};
 use crate::json::millis;
 
 /// Pause between two looks whether the quorum has spoken, or an id is free.
@@ -28,6 +33,31 @@ pub(super) const LOOK: Duration = Duration::from_millis(10);
 
 /// Longest wait for the quorum to hear that a candidate has left.
 pub(super) const FAREWELL: Duration = Duration::from_secs(1);
+
+/// The most common duplicate is the candidate's own registration from before a crash of its port.
+pub(super) const DUPLICATE_ADVICE: &str = "if this candidate lost its connection or its port \
+    restarted, retry: the id is free again within one lease. Otherwise two candidates share the id";
+
+/// Identifies this process among the ports behind one address.
+pub(super) static PORT_ID: LazyLock<String> =
+    LazyLock::new(|| format!("{:016x}", RandomState::new().hash_one(std::process::id())));
+
+/// The 421 response if the request is meant for another port. The client retries, and closing the
+/// connection makes a load balancer that routes by connection choose again.
+pub(super) fn misdirected(target: &Target) -> Option<Response<Body>> {
+    target.text("port").filter(|port| *port != *PORT_ID)?;
+    let problem = Problem::new(
+        StatusCode::MISDIRECTED_REQUEST,
+        "wrong_port",
+        "the request reached another port than the one that holds the candidate",
+        "a load balancer spreads this address over several ports, or the port has restarted",
+        "retry on a new connection. If retries never reach the right port, balance by round robin \
+         or by source address, or give the client the ports' own addresses",
+    );
+    let mut response = Problem { retryable: true, ..problem }.response();
+    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    Some(response)
+}
 
 /// What both the connection and other requests know of a candidate.
 #[derive(Debug, Default)]
@@ -54,6 +84,8 @@ pub(super) struct Standing {
     pub(super) wants_ticket: bool,
     /// The ticket that the client may have.
     pub(super) ticket: Option<Ticket>,
+    /// What the client reported with its release.
+    pub(super) result: Option<RunResult>,
 }
 
 /// What a client may believe.
@@ -63,6 +95,20 @@ pub(super) struct Promise {
     pub(super) until: Moment,
     ttl: Duration,
     ticket: Option<Ticket>,
+}
+
+impl Promise {
+    /// Adds the token, the validity and the resume key to a response.
+    ///
+    /// The client counts the validity from when it sent its request, so `from` may be any moment
+    /// after that request arrived.
+    pub(super) fn add_to(&self, response: &mut Value, from: Moment, drift: Drift) {
+        response["token"] = json!(self.token);
+        response["valid_ms"] = json!(millis(by_another_clock(self.until.since(from), drift)));
+        if let Some(ticket) = self.ticket {
+            response["resume"] = json!(ticket.to_string());
+        }
+    }
 }
 
 /// Candidates of this port, by election and id.
@@ -122,7 +168,7 @@ impl Candidates {
                 StatusCode::NOT_FOUND,
                 "no_candidate",
                 format!("{id} does not contend for {election} through this port"),
-                "its connection is gone, or it contends through another node",
+                "its connection is gone, or a load balancer sent this request to another port",
                 "contend: PUT this path, and keep the connection open",
             )
         })
@@ -136,11 +182,15 @@ impl Candidates {
         ticket: Option<Ticket>,
     ) -> Result<Arc<Registration>, Problem> {
         let deadline = tokio::time::Instant::now() + 2 * FAREWELL;
+        // A client that reconnects may arrive before this port has seen its old connection close.
+        let grace = tokio::time::Instant::now() + 2 * LOOK;
         loop {
             self.is_open()?;
             match self.try_enter(key, ticket) {
                 Ok(shared) => return Ok(shared),
-                Err(true) if tokio::time::Instant::now() < deadline => {
+                Err(is_leaving)
+                    if tokio::time::Instant::now() < if is_leaving { deadline } else { grace } =>
+                {
                     tokio::time::sleep(LOOK).await;
                 }
                 Err(_) => break,
@@ -151,7 +201,7 @@ impl Candidates {
             "duplicate",
             format!("{} contends for {} already", key.1, key.0),
             "another connection to this port has that id, or had it and its lease lasts on",
-            "give every candidate an id of its own, or wait for the end of the lease",
+            DUPLICATE_ADVICE,
         ))
     }
 
@@ -230,16 +280,12 @@ impl Candidates {
     ) -> Result<Value, Problem> {
         let shared = self.find(election, id)?;
         shared.lock().checked = clock::moment();
-        let Some(Promise { token, until, ttl, ticket }) = shared.promise() else {
+        let Some(promise) = shared.promise() else {
             return Ok(json!({ "leads": false, "token": null, "valid_ms": 0 }));
         };
-        let valid = by_another_clock(until.since(clock::moment()), drift);
-        let (valid, ttl) = (millis(valid), millis(ttl));
-        let mut answer = json!({ "leads": true, "token": token, "valid_ms": valid, "ttl_ms": ttl });
-        if let Some(ticket) = ticket {
-            answer["resume"] = json!(ticket.to_string());
-        }
-        Ok(answer)
+        let mut response = json!({ "leads": true, "ttl_ms": millis(promise.ttl) });
+        promise.add_to(&mut response, clock::moment(), drift);
+        Ok(response)
     }
 
     /// The client says that its work has stopped.
@@ -248,6 +294,7 @@ impl Candidates {
         election: &ElectionName,
         id: &CandidateId,
         token: Option<Token>,
+        result: Option<RunResult>,
     ) -> Result<Value, Problem> {
         let shared = self.find(election, id)?;
         let mut known = shared.lock();
@@ -264,6 +311,7 @@ impl Candidates {
             ));
         }
         known.stopped = true;
+        known.result = result;
         drop(known);
         shared.stop.notify_one();
         Ok(json!({ "election": election, "id": id, "left": true }))
@@ -272,7 +320,7 @@ impl Candidates {
 
 /// What another clock may count when this one counts so long.
 fn by_another_clock(length: Duration, drift: Drift) -> Duration {
-    let Ok(length) = Ttl::new(length) else { return Duration::ZERO };
+    let Ok(length) = Ttl::new(length.min(Ttl::MAX.get())) else { return Duration::ZERO };
     let begin = Moment::default();
     holder_deadline(begin, length, drift.of_both_sides()).since(begin)
 }
@@ -297,7 +345,7 @@ mod tests {
         let key = (ElectionName::new("jobs").unwrap(), CandidateId::new("a").unwrap());
         let former = candidates.enter(&key, None).await.unwrap();
         assert_eq!(candidates.enter(&key, None).await.unwrap_err().code, "duplicate");
-        candidates.stop(&key.0, &key.1, None).unwrap();
+        candidates.stop(&key.0, &key.1, None, None).unwrap();
         let leaves = async {
             tokio::task::yield_now().await;
             candidates.leave(&key);

@@ -1,0 +1,130 @@
+//! Records the single attempts of HTTP clients as runs of a job, or their election as a lock.
+//!
+//! A run that starts and gets no result counts as lost. So the start is recorded only for a client
+//! that has promised a result (`run=true`). A failure to record never affects the tenure.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tenure::{Elector, Lead};
+use tenure_core::{
+    CandidateId, ElectionName, Token,
+    ledger::Outcome,
+    work::{Run, RunResult, WorkReport},
+};
+use tenure_quorum::clock;
+use tokio::{task::JoinHandle, time::timeout};
+
+use super::{application::Application, asked::Target, problem::Problem, state::State};
+
+/// How long the release of a tenure waits for its record. A cluster that was just founded needs
+/// about a second before it accepts reports.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Parses the `result` parameter. The record has no room for `error`, so that is logged.
+pub(super) fn read_result(
+    target: &Target,
+    election: &ElectionName,
+) -> Result<Option<RunResult>, Problem> {
+    match (target.text("result"), target.text("error")) {
+        (None, None) => Ok(None),
+        (Some("ok"), None) => Ok(Some(RunResult::Succeeded)),
+        (Some("failed"), error) => {
+            let error: String = error.unwrap_or_default().chars().take(200).collect();
+            tracing::info!(%election, ?error, "a client reports a failed run");
+            Ok(Some(RunResult::Failed(None)))
+        }
+        _ => Err(Problem::bad(
+            "the result is not valid",
+            "a run succeeds or fails, and only a failed one has an error",
+            "send result=ok, or result=failed&error=TEXT",
+        )),
+    }
+}
+
+/// The record of one tenure.
+pub(super) struct Recorder {
+    lead: Lead,
+    run: Run,
+    expects_result: bool,
+    /// The tenure began at another port, which knew the slot and the start.
+    is_resumed: bool,
+    first_report: Option<JoinHandle<()>>,
+}
+
+impl Recorder {
+    /// Sends the first report in the background, so that the work does not wait for it.
+    pub(super) fn start(lead: Lead, request: &Application) -> Self {
+        let slot = request.slot.as_ref().map_or("", |slot| slot.as_str());
+        let run = Run::start(slot, 1, request.id.as_str(), lead.token(), clock::wall());
+        let first_report = request.wait.map(|_| {
+            let first =
+                if request.reports_run { run_report(run.clone()) } else { WorkReport::Lock };
+            let lead = lead.clone();
+            tokio::spawn(async move { send(&lead, first).await })
+        });
+        let is_resumed = request.ticket.is_some();
+        Self { lead, run, expects_result: request.reports_run, is_resumed, first_report }
+    }
+
+    /// Records the end. Call it before the tenure is released.
+    pub(super) async fn finish(self, result: Option<RunResult>, elector: &Elector) {
+        let Self { lead, mut run, expects_result, is_resumed, first_report } = self;
+        let ended = clock::wall();
+        let reports = async {
+            if let Some(first_report) = first_report {
+                let _ = first_report.await;
+            }
+            let Some(result) = result.or(expects_result.then_some(RunResult::Lost)) else { return };
+            if is_resumed
+                && let Ok(Some(job)) = elector.job(lead.election().as_str()).await
+                && let Some(started) = job.last_run().filter(|last| last.token == run.token)
+            {
+                run = started.clone();
+            }
+            send(&lead, run_report(run.finish(result, ended))).await;
+        };
+        if timeout(REPORT_TIMEOUT, reports).await.is_err() {
+            tracing::warn!(election = %lead.election(), "timed out recording a run");
+        }
+    }
+}
+
+fn run_report(run: Run) -> WorkReport {
+    WorkReport::Run { run, expect_every: None }
+}
+
+async fn send(lead: &Lead, report: WorkReport) {
+    if let Err(error) = lead.report(report).await {
+        // An older cluster refuses every report, so this is no warning.
+        tracing::debug!(election = %lead.election(), %error, "cannot record a run");
+    }
+}
+
+/// `POST .../result`: records a run that went on after its tenure was released.
+pub(super) async fn report_late(
+    state: &State,
+    election: ElectionName,
+    id: &CandidateId,
+    target: &Target,
+) -> Result<Value, Problem> {
+    target.knows(&["token", "result", "error", "slot", "duration_ms"])?;
+    let (Some(token), Some(result)) = (target.value("token")?, read_result(target, &election)?)
+    else {
+        let next = "send token=N&result=ok";
+        return Err(Problem::bad(
+            "the report is incomplete",
+            "it needs a token and a result",
+            next,
+        ));
+    };
+    let token = Token::new(token);
+    let ended = clock::wall();
+    let started = ended.before(Duration::from_millis(target.value("duration_ms")?.unwrap_or(0)));
+    let run = Run::start(target.text("slot").unwrap_or_default(), 1, id.as_str(), token, started);
+    let report = run_report(run.finish(result, ended));
+    match state.way.quorum()?.report(election, token, report).await? {
+        Outcome::Refused(refusal) => Err(Problem::refused(&refusal)),
+        _ => Ok(json!({ "recorded": true })),
+    }
+}
