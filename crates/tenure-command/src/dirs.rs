@@ -24,8 +24,17 @@ fn dev_dir_by(var: impl Fn(&str) -> Option<OsString>) -> PathBuf {
 
 /// Where a node that is not told otherwise keeps its data.
 pub fn default_data_dir(name: &NodeName) -> PathBuf {
-    let state = state_dir().unwrap_or_else(|| PathBuf::from("."));
-    state.join("tenure/nodes").join(name.as_str().replace('/', "_"))
+    nodes_dir().join(name.as_str().replace('/', "_"))
+}
+
+/// The parent of all default data directories.
+pub(crate) fn nodes_dir() -> PathBuf {
+    state_dir().unwrap_or_else(|| PathBuf::from(".")).join("tenure/nodes")
+}
+
+/// The file that stores the name of the node that was started without one.
+pub fn unnamed_node_file() -> PathBuf {
+    nodes_dir().with_file_name("node-name")
 }
 
 /// Where versions up to 0.1 kept the elections of this user, by what the environment says; what

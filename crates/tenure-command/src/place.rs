@@ -9,22 +9,29 @@
 //! - `tenure campaign` and operator's words are for the cluster of a running `tenure dev`;
 //! - commands that look find an election where it is: in the files if somebody leads it there, else
 //!   in the cluster of `tenure dev` if that has it. The answer says where.
+//!
+//! When `tenure dev` does not run, this user's only running `tenure node` takes its place.
 
 pub mod dev;
 pub mod files;
 
 use std::{
     collections::BTreeSet,
+    fs,
+    os::unix::net::UnixStream,
+    path::PathBuf,
     sync::{Mutex, PoisonError},
     time::Duration,
 };
 
 use tenure::{Elector, ElectorBuilder, Sighting};
 use tenure_core::{ElectionName, backend::StoreUrl};
+use tenure_quorum::client::Endpoint;
 
 use crate::{
     ask::Asker,
     cluster::Cluster,
+    dirs,
     error::{Exit, Failure, Outcome},
     global::Global,
     store,
@@ -111,8 +118,22 @@ fn find_cluster(global: &Global) -> Outcome<Cluster> {
             "run, lock, campaign, leader, ls, status, watch and top work on every store",
         )),
         Some(url) => Cluster::parse(url, global.certificates()),
-        None => dev::cluster(global)?.ok_or_else(|| no_cluster(global)),
+        None => match single_node(global) {
+            Some(socket) => Ok(Cluster::at(vec![Endpoint::Unix(socket)], None)),
+            None => dev::cluster(global)?.ok_or_else(|| no_cluster(global)),
+        },
     }
+}
+
+/// The socket of the only node that runs in a default data directory, unless `tenure dev` runs too.
+fn single_node(global: &Global) -> Option<PathBuf> {
+    if is_named(global) || matches!(dev::cluster(global), Ok(Some(_))) {
+        return None;
+    }
+    let nodes = fs::read_dir(dirs::nodes_dir()).ok()?.flatten();
+    let sockets = nodes.map(|node| node.path().join("node.sock"));
+    let mut running = sockets.filter(|socket| UnixStream::connect(socket).is_ok());
+    running.next().filter(|_| running.next().is_none())
 }
 
 fn no_cluster(global: &Global) -> Failure {
@@ -296,7 +317,10 @@ impl Place {
             _ if is_named(global) => None,
             // The files of this machine: there is no secret in it.
             Self::Store(url) => Some(url.expose().to_owned()),
-            Self::Cluster(_) => Some(dev::dev_dir(global).display().to_string()),
+            Self::Cluster(_) => {
+                let path = single_node(global).unwrap_or_else(|| dev::dev_dir(global));
+                Some(path.display().to_string())
+            }
         }
     }
 }
@@ -315,6 +339,9 @@ fn in_files(url: &StoreUrl) -> String {
 }
 
 fn in_dev(global: &Global) -> String {
+    if let Some(socket) = single_node(global) {
+        return format!("at the node on this machine, tenure+unix://{}", socket.display());
+    }
     format!("in the local cluster of tenure dev, {}", dev::dev_dir(global).display())
 }
 

@@ -3,7 +3,7 @@
 mod address;
 
 use std::{
-    io,
+    fs, io,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -12,7 +12,7 @@ use clap::{ArgMatches, Args, error::ErrorKind, parser::ValueSource};
 use rustix::process::Signal;
 use tenure_command::{
     args,
-    dirs::default_data_dir,
+    dirs::{default_data_dir, unnamed_node_file},
     error::{Exit, Failure, Outcome},
     given,
     global::Global,
@@ -47,7 +47,7 @@ use crate::{
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
-        ("tenure node --id n1", "a cluster of one, on this machine"),
+        ("tenure node", "a cluster of one, on this machine"),
         ("tenure node --id n1 --peers n1=127.0.0.1:7401,n2=127.0.0.1:7402,n3=127.0.0.1:7403", ""),
         ("tenure node --id n4 --listen 127.0.0.1:7404 --join 127.0.0.1:7401", ""),
         ("tenure node --id n1 --campaign billing --json", "it also contends, as candidate n1"),
@@ -61,8 +61,8 @@ use crate::{
     ]),
 ))]
 pub(crate) struct NodeArgs {
-    /// Name of this node, unique in the cluster [default with --data-dir: the name stored there, or
-    /// the host name]
+    /// Name of this node, unique in the cluster [default: the name stored in its data directory,
+    /// else the host name]
     #[arg(long, env = "TENURE_ID", value_name = "NAME")]
     id: Option<NodeName>,
     /// Directory for the node's log [default: ~/.local/state/tenure/nodes/NAME]
@@ -188,11 +188,6 @@ impl NodeArgs {
     /// Founding and joining exclude each other. What is typed outweighs what the settings of this machine
     /// hold; there, whoever is to join is no founder any more.
     pub(crate) fn settle(&mut self, own: &ArgMatches) -> Result<(), clap::Error> {
-        if self.id.is_none() && self.data_dir.is_none() {
-            // The id also says where the log is.
-            let text = "the following required arguments were not provided:\n  --id <NAME>";
-            return Err(clap::Error::raw(ErrorKind::MissingRequiredArgument, text));
-        }
         let typed = |name: &str| own.value_source(name) == Some(ValueSource::CommandLine);
         let founds = ["peers", "cluster"].into_iter().find(|name| typed(name));
         match founds {
@@ -251,9 +246,29 @@ fn own_name(data_dir: Option<&Path>, peers: &[(NodeName, String)]) -> Outcome<No
     })
 }
 
+/// The name of a single node that has neither `--id` nor `--data-dir`. The name selects the data
+/// directory, so it is stored: a renamed host must not start a new cluster with lower tokens.
+fn unnamed_node() -> Outcome<NodeName> {
+    let file = unnamed_node_file();
+    let stored = fs::read_to_string(&file).ok().and_then(|text| NodeName::new(text.trim()).ok());
+    if let Some(name) = stored {
+        return Ok(name);
+    }
+    let name = own_name(None, &[])?;
+    let directory = file.parent().map_or(Ok(()), fs::create_dir_all);
+    directory.and_then(|()| fs::write(&file, format!("{name}\n"))).map_err(|error| {
+        let what = format!("cannot write {}", file.display());
+        Failure::io(what, &error, "give the node a directory with --data-dir DIR")
+    })?;
+    Ok(name)
+}
+
 fn setup(args: NodeArgs, certificates: Option<Files>) -> Outcome<Setup> {
     let id = match args.id {
         Some(id) => id,
+        None if args.data_dir.is_none() && args.peers.is_empty() && args.join.is_empty() => {
+            unnamed_node()?
+        }
         None => own_name(args.data_dir.as_deref(), &args.peers)?,
     };
     let data_dir = args.data_dir.unwrap_or_else(|| default_data_dir(&id));

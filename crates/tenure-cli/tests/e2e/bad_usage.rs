@@ -51,7 +51,6 @@ const CASES: &[Case] = &[
     ("cluster restore f --id a --url tenure://127.0.0.1:1", 2, &["--url does nothing here"]),
     ("cluster inspect d --url tenure://127.0.0.1:1", 2, &["--url does nothing here"]),
     ("--dir d cluster inspect", 2, &["--dir does nothing here", "tenure cluster inspect --help"]),
-    ("node", 2, &["--id", "tenure node --help"]),
     ("node --id n1 --frob", 2, &["--frob", "tenure node --help"]),
     ("node --id no!good", 2, &["no!good"]),
     ("node --id n1 --ttl soon", 2, &["soon", "300ms"]),
@@ -192,12 +191,9 @@ fn what_a_member_needs_is_refused_where_there_is_no_member() {
 /// Inside a `tenure run`, `TENURE_ID` names the candidate, and no node of this machine.
 #[test]
 fn the_name_of_the_tenure_run_around_is_nobody_elses() {
-    for (words, needed) in [
-        // Without the refusal it would end as well, with another code.
-        ("node --die-with-parent 1", "--id <NAME>"),
-        ("cluster restore /nonexistent/file", "--id <NAME>"),
-        ("cluster inspect", "which node"),
-    ] {
+    for (words, needed) in
+        [("cluster restore /nonexistent/file", "--id <NAME>"), ("cluster inspect", "which node")]
+    {
         let inside = tenure(words).env("TENURE_EVENT", "start").env("TENURE_ID", "outer");
         inside.run().expect(2).explains(&[needed]);
     }
