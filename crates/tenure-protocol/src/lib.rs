@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`wire`] | the messages |
 //! | [`line`](mod@line) | the end of a process that contends |
+//! | [`finder`] | when a client looks for another node, and where |
 //! | [`requests`] | questions that are sent again until they are answered |
 //! | `server` | the end of a node: a voter or a relay; behind the default feature of that name |
 //!
@@ -12,6 +13,7 @@
 //!
 //! **Invariant:** no clock, no randomness, no socket and no async runtime in this crate's tree.
 
+pub mod finder;
 pub mod line;
 // Only a relay needs some of its functions.
 #[cfg_attr(not(feature = "server"), allow(dead_code))]

@@ -16,7 +16,7 @@ use tenure_core::{
 use tenure_replica::Wish;
 
 use crate::{
-    requests::{RETRY, Request, Requests},
+    requests::{REPEAT, RETRY, Request, Requests},
     wire::{ClientFrame, Interest, Question, Reply},
 };
 
@@ -89,12 +89,20 @@ pub struct Line {
     unsent: BTreeMap<Interest, Vec<ElectionName>>,
     /// Not before this moment, since the connection was full.
     follow_at: Moment,
+    /// When a retried request was last reported as late, if no quorum has responded since.
+    stalled_at: Option<Moment>,
 }
 
 impl Default for Line {
     fn default() -> Self {
-        let (renewals, followed, unsent, follow_at) = Default::default();
-        Self { requests: Requests::of_contender(), renewals, followed, unsent, follow_at }
+        Self {
+            requests: Requests::of_contender(),
+            renewals: Renewals::default(),
+            followed: BTreeMap::new(),
+            unsent: BTreeMap::new(),
+            follow_at: Moment::default(),
+            stalled_at: None,
+        }
     }
 }
 
@@ -167,6 +175,13 @@ impl Line {
         self.renewals.awaited.is_some()
     }
 
+    /// Whether a renewal, or a request that was reported as late, still waits for a quorum. When this
+    /// turns false, the shell can stop looking for another node.
+    #[must_use]
+    pub fn awaits_quorum(&self) -> bool {
+        self.awaits_renewal() || self.stalled_at.is_some()
+    }
+
     /// A node is connected that has heard nothing of this line.
     pub fn connected(&mut self, now: Moment) {
         self.requests.connected(now);
@@ -228,6 +243,7 @@ impl Line {
     pub fn answered(&mut self, number: u64, reply: Reply, now: Moment) -> Option<Verdict> {
         if matches!(reply, Reply::Outcome(_) | Reply::Renewed) {
             self.renewals.answered = Some(now);
+            self.stalled_at = None;
         }
         if let Some(renewal) = self.renewals.under_way.remove(&number) {
             return self.renewals.answered(renewal, &reply);
@@ -253,10 +269,21 @@ impl Line {
         }
     }
 
-    /// Whether the shell should look for another way to the quorum; true once for each renewal.
-    /// While a quorum answers other things through this node, it has much to do, and a thousand
-    /// leaders that look for another way would add to that. They wait for two and a half renewals.
+    /// Whether the shell should look for another node: true once for each late renewal, and when a
+    /// request has to be retried while no quorum responds. Call it before [`Line::send`].
     pub fn is_late(&mut self, now: Moment) -> bool {
+        let quiet_since = self.renewals.answered.max(self.stalled_at);
+        let is_stalled = quiet_since.is_none_or(|since| since + REPEAT <= now)
+            && self.requests.is_retry_due(now);
+        if is_stalled {
+            self.stalled_at = Some(now);
+        }
+        self.is_renewal_late(now) || is_stalled
+    }
+
+    /// While the quorum responds to other requests through this node, it is busy, and a thousand
+    /// leaders that looked for another node would add to that. They wait for 2.5 renewal intervals.
+    fn is_renewal_late(&mut self, now: Moment) -> bool {
         let Renewals { awaited: Some(awaited), interval, answered, acknowledged, .. } =
             &mut self.renewals
         else {

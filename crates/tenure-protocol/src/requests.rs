@@ -13,8 +13,9 @@ use tenure_replica::Wish;
 use crate::wire::{ClientFrame, Question};
 
 /// A contender repeats a request on the same connection after this long, or after twice the time
-/// that the last answer took.
-const REPEAT: Duration = Duration::from_secs(1);
+/// that the last answer took. A request that has waited this long without any response from a
+/// quorum makes the client look for another node.
+pub const REPEAT: Duration = Duration::from_secs(1);
 /// The pause doubles up to this: a quorum that is late because it has much to do gets no more to do.
 const REPEAT_LATEST: Duration = Duration::from_secs(8);
 /// A node that could not answer, or had no room, is asked again after this long.
@@ -48,6 +49,11 @@ impl<T> Request<T> {
             Question::Wish { wish: Wish::Command(command), .. } => Some(command),
             _ => None,
         }
+    }
+
+    /// When the request was first sent on this connection.
+    pub fn first_sent(&self) -> Option<Moment> {
+        self.sent.map(|(first, _)| first)
     }
 
     pub(crate) fn is_campaign(&self) -> bool {
@@ -235,6 +241,8 @@ impl<T> Requests<T> {
         let request = self.open.get_mut(&number)?;
         let (first, pause) = match request.sent {
             Some((first, pause)) => (first, pause * 2),
+            // Without a session there are no renewals: only this retry reveals a node without a quorum.
+            None if matches!(request.command(), Some(Command::OpenSession { .. })) => (now, REPEAT),
             None => (now, REPEAT.max(self.took * 2)),
         };
         let pause = pause.min(REPEAT_LATEST);
@@ -244,6 +252,13 @@ impl<T> Requests<T> {
             self.send_at(number, now + pause);
         }
         Some(frame)
+    }
+
+    /// Whether a request that has waited for [`REPEAT`] or longer is due to be retried.
+    pub(crate) fn is_retry_due(&self, now: Moment) -> bool {
+        let due = self.schedule.iter().take_while(|(at, _)| *at <= now);
+        let mut sent = due.filter_map(|(_, number)| self.get(*number)?.first_sent());
+        sent.any(|first| first + REPEAT <= now)
     }
 
     /// When the next frame must leave.

@@ -8,7 +8,8 @@ mod views;
 
 use serde::{Deserialize, Serialize};
 use tenure_core::{
-    ElectionName, Incarnation, NodeName, RequestId, SessionId, Sighting, Token, View, WallTime,
+    ClusterId, ElectionName, Incarnation, NodeName, RequestId, SessionId, Sighting, Token, View,
+    WallTime,
     candidate::Seen,
     ledger::{Event, Outcome, Role, Versions},
 };
@@ -210,6 +211,9 @@ pub enum Reply {
     Cluster(Box<ClusterView>),
     /// Addresses of nodes that keep the log.
     Voters(Vec<String>),
+    /// The founding id of the node's cluster, if the node did not know it yet when it accepted the
+    /// connection. Sent once, unasked, and only to programs that speak cluster version 4.
+    Founding(ClusterId),
     /// Sent on.
     Accepted,
     /// What was asked about records.

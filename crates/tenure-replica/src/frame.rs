@@ -37,8 +37,20 @@ pub struct PeerFrame {
     /// What a founder says of the beginning, while one of the two is new.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub founder: Option<Founder>,
+    /// What the sender has applied; only the quorum leader sends it, from cluster version 4 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<Checkpoint>,
     /// What is said.
     pub body: PeerBody,
+}
+
+/// The checksum of a node's applied log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checkpoint {
+    /// Index of the last applied entry.
+    pub index: u64,
+    /// See [`tenure_core::ledger::Lineage::checksum`].
+    pub checksum: u32,
 }
 
 /// What is said.
@@ -101,6 +113,9 @@ pub enum PeerBody {
     Piece(Piece),
     /// To the quorum leader: so much of a snapshot has come.
     Received(Received),
+    /// From the quorum leader, from cluster version 4 on: you have committed entries beyond the end of
+    /// my log.
+    Diverged,
 }
 
 /// What a node says of itself while it is connected.

@@ -47,7 +47,7 @@ mod transfer;
 
 pub use codec::{DecodeError, USUAL_BYTES, decode, decode_bare, encode, encode_into};
 #[cfg(feature = "replica")]
-pub use frame::{NamedWish, PeerBody, PeerFrame, Presence};
+pub use frame::{Checkpoint, NamedWish, PeerBody, PeerFrame, Presence};
 #[cfg(feature = "replica")]
 pub use log::{Entry, EntryKind, HardState, Membership, Persist, Restored, Snapshot};
 #[cfg(feature = "replica")]

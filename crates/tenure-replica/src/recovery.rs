@@ -14,6 +14,7 @@ use crate::{
     Entry, EntryKind, HardState, Membership, Persist, Restored, Snapshot,
     codec::{self, DecodeError},
     proposal::{MemberProposal, Proposal},
+    replica::record_entry,
 };
 
 /// More changes in a second than any quorum makes.
@@ -72,6 +73,7 @@ impl Remains {
         if !entries.iter().any(contradicts) {
             for entry in entries.iter().filter(|entry| entry.index > index) {
                 remains.apply(entry).map_err(unreadable("entry", entry.index))?;
+                record_entry(&mut remains.ledger, entry);
             }
         }
         Ok(remains)
@@ -110,11 +112,13 @@ impl Remains {
         self.last
     }
 
-    /// A revision that no lost node can have reached, when it is `at` by the wall clock.
+    /// A revision that no lost node can have reached, when it is `at` by the wall clock. It grows
+    /// with the time, so it is also beyond the reach of an earlier restore of the same backup.
     #[must_use]
     pub fn beyond_all(&self, at: WallTime) -> Revision {
         let silence = at.since(self.ledger.last_change()).min(LONGEST_SILENCE);
-        let changes = (silence.as_secs() + 1).saturating_mul(CHANGES_A_SECOND).max(AT_LEAST);
+        let millis = u64::try_from(silence.as_millis()).unwrap_or_default();
+        let changes = AT_LEAST + millis * (CHANGES_A_SECOND / 1000);
         Revision::new(self.ledger.revision().get().saturating_add(changes))
     }
 

@@ -2,6 +2,7 @@
 
 mod apply;
 mod config;
+mod divergence;
 mod endings;
 mod founding;
 mod hand_over;
@@ -39,6 +40,8 @@ use crate::{
     transfer::Transfers,
 };
 pub use config::Config;
+use divergence::Divergence;
+pub(crate) use divergence::record_entry;
 pub use founding::Founder;
 use founding::Founders;
 use hand_over::HandOver;
@@ -78,6 +81,7 @@ pub struct Replica {
     /// The state of a snapshot, by its index and term, that the Raft library is just looking at.
     opened: Option<((u64, u64), Ledger)>,
     founders: Founders,
+    divergence: Divergence,
     said_hello: Option<NodeId>,
     /// Relays connected here, where each is, and when the quorum leader is told again.
     members_here: (BTreeMap<NodeId, Presence>, Moment),
@@ -160,6 +164,7 @@ impl Replica {
             leading: None,
             dead: Dead::new(now.moment),
             standing: consensus.standing(),
+            divergence: Divergence::new(consensus.applied()),
             consensus,
             next_tick: now.moment + config.tick(),
             snapshots,
@@ -216,6 +221,11 @@ impl Replica {
 
     /// The next thing to do, until there is none.
     pub fn poll(&mut self) -> Option<Output> {
+        if self.divergence.is_detected() {
+            // Queued responses may come from the wrong ledger.
+            self.outputs.clear();
+            return self.divergence.take_stop();
+        }
         let next = self.outputs.pop_front();
         if next.is_none() {
             self.room = self.config.changes_at_once;
@@ -408,7 +418,7 @@ impl Replica {
         self.attempt_takeover(now);
         self.note_role(now);
         self.pursue_hand_over(now.moment);
-        if self.founders.are_awaited() {
+        if self.founders.are_awaited() || self.divergence.is_detected() {
             return;
         }
         // First: an answer may wait for what was left to apply.

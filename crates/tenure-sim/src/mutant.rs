@@ -155,6 +155,14 @@ mutants! {
     /// A quorum leader acknowledges records that only it has: the next one may know nothing of
     /// them.
     RecordsNotShared = "records-not-shared" by "acknowledged",
+    /// Only a late renewal makes a client try another node, and no retried request does.
+    OnlyRenewalsAreLate = "only-renewals-are-late" by "liveness",
+    /// A client backs off from a node without a quorum as it does from one that is overloaded.
+    OutageTakenForOverload = "outage-taken-for-overload" by "liveness",
+    /// Nodes do not compare what they have applied.
+    ChecksumsIgnored = "checksums-ignored" by "state_machine_safety",
+    /// Clients do not compare founding ids.
+    FoundingIgnored = "founding-ignored" by "tokens_rise" | "one_holder",
 }
 
 impl Mutant {
@@ -259,6 +267,7 @@ pub(crate) fn granted_pre_vote(frame: &PeerFrame) -> Option<PeerFrame> {
         contact_ms: None,
         committed: None,
         founder: None,
+        checkpoint: None,
         body: PeerBody::Raft(Box::new(granted)),
     })
 }

@@ -299,8 +299,9 @@ fn person(view: &ClusterView, paint: Paint) -> String {
         Some(age) => format!("quorum heard {} ago", time::span(age)),
         None => String::from("no quorum heard since its start (--wait 1m waits for one)"),
     };
+    let founding = view.founding.map(|id| format!("   founding {id}")).unwrap_or_default();
     let head = format!(
-        "cluster {}   as {} knows it ({}, term {}, revision {})   {heard}",
+        "cluster {}{founding}   as {} knows it ({}, term {}, revision {})   {heard}",
         view.cluster,
         view.node,
         role_word(view.status.role),

@@ -22,6 +22,7 @@ mod command;
 mod election;
 mod event;
 mod history;
+mod lineage;
 mod member;
 mod outcome;
 pub mod records;
@@ -37,7 +38,8 @@ use serde::{Deserialize, Serialize};
 pub use command::{Command, SessionEnd, Standing};
 pub use election::{Ban, Candidate, Election, Handover, Revocation, Tenure};
 pub use event::{Event, EventKind};
-pub use history::{EndReason, PastTenure};
+pub use history::{EndReason, Outage, PastTenure};
+pub use lineage::Lineage;
 pub use member::{Location, Member, MemberChange, Members, Role};
 pub use outcome::{Outcome, Refusal};
 pub use session::Session;
@@ -97,6 +99,11 @@ pub struct Ledger {
     records: Records,
     #[serde(default, skip_serializing_if = "RunIndex::is_empty")]
     runs: RunIndex,
+    /// The latest outages, oldest first. Only views read them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    outages: Vec<Outage>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lineage: Option<Lineage>,
 }
 
 impl Ledger {
@@ -144,6 +151,18 @@ impl Ledger {
             None => {}
         }
         Applied { outcome, events }
+    }
+
+    /// The latest wall time in any command.
+    #[must_use]
+    pub fn last_timestamp(&self) -> WallTime {
+        self.now
+    }
+
+    /// The latest outages, oldest first.
+    #[must_use]
+    pub fn outages(&self) -> &[Outage] {
+        &self.outages
     }
 
     /// The answer to a request that belongs to no session, if it was carried out lately.

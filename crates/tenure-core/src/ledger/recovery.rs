@@ -32,6 +32,8 @@ impl Ledger {
         self.kept.clear();
         self.members = self.members.reduced_to(id, node);
         self.answered.forget_nodes();
+        // A new founding: the next log entry starts another lineage.
+        self.lineage = None;
     }
 }
 

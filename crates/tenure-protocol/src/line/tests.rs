@@ -314,3 +314,23 @@ fn what_is_followed_is_said_when_there_is_room() {
     assert_eq!(named.sum::<usize>(), 1000);
     assert_eq!(scene.line.next_deadline(), None);
 }
+
+/// Regression: a candidate without a session stayed at a node without a quorum for ever.
+#[test]
+fn a_request_that_must_be_retried_is_late_unless_the_quorum_responds_to_others() {
+    let mut scene = Scene::default();
+    scene.ask([1, 2], campaign);
+    scene.sent();
+    scene.now = scene.now + SECOND / 2;
+    scene.answer([1]);
+    let mut late = Vec::new();
+    for _ in 0..3 {
+        scene.now = scene.line.next_deadline().unwrap();
+        late.push(scene.line.is_late(scene.now));
+        assert_eq!(scene.sent(), [2]);
+    }
+    assert_eq!(late, [false, true, true]);
+    assert!(scene.line.awaits_quorum());
+    scene.answer([2]);
+    assert!(!scene.line.awaits_quorum());
+}

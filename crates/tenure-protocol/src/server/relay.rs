@@ -296,7 +296,9 @@ impl<O: Outlet> Relay<O> {
         if session.is_lease() || before.is_some() {
             let pause = before.map(|before| now.since(before)).filter(|pause| *pause < SHORT);
             let late = pause.map(|pause| now + pause / 2);
-            self.renewals.add(Renewal { client, number, session }, late);
+            if let Some(dropped) = self.renewals.add(&Renewal { client, number, session }, late) {
+                self.answer(client, dropped, Reply::Unavailable { why: String::from(CROWDED) });
+            }
             return self.keep_alive(now);
         }
         sessions.catching_up += 1;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use tenure_core::{
     CandidateId, ClusterId, ElectionName, NodeId, NodeName, Revision, Sighting, Token, Value,
     WallTime, Zone,
-    ledger::{Ban, Member, Members, PastTenure, Role},
+    ledger::{Ban, Member, Members, Outage, PastTenure, Role},
     work::Work,
 };
 use tenure_replica::{RaftRole, Status};
@@ -80,6 +80,9 @@ pub struct ElectionDetail {
     /// first. It forgets them when it ends; an older node does not say.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub traces: Vec<Trace>,
+    /// The cluster's latest outages, oldest first; an older node does not say.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub outages: Vec<Outage>,
 }
 
 /// One node of the cluster.
@@ -157,6 +160,9 @@ pub struct ClusterView {
     /// The clusters that this one took the place of; an older node does not say.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaces: Vec<ClusterId>,
+    /// The random id of this founding of the cluster; none before cluster version 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub founding: Option<ClusterId>,
 }
 
 impl ClusterView {

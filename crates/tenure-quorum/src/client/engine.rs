@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tenure_core::{ElectionName, View};
+use tenure_core::{ClusterId, ElectionName, View};
 use tokio::{
     sync::{
         mpsc::{self, UnboundedReceiver, error::TrySendError},
@@ -13,7 +13,7 @@ use tokio::{
 
 use super::{
     ClientError, ClientEvent, ClientState,
-    finder::{Discovery, Finder, Origin, or_never},
+    finder::{Discovery, Finder, Target, or_never},
     line::{Line, LineSender},
     orders::Order,
     pending::{OWN_NUMBERS, Pending},
@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     tls::Credentials,
-    wire::{ClientFrame, NodeFrame, Question, Rejected, Reply},
+    wire::{AboutRecords, ClientFrame, NodeFrame, Question, Rejected, Reply},
 };
 
 /// Numbers whose answers concern the task itself.
@@ -40,6 +40,8 @@ pub(super) struct Engine {
     finder: Option<Finder>,
     pending: Pending,
     watches: Watches,
+    /// The client has followed records. A node without a quorum would report no changes, for ever.
+    follows_records: bool,
     raw: Vec<mpsc::Sender<ClientEvent>>,
     /// The caller that waits for the first connection.
     first: Option<oneshot::Sender<Result<(), ClientError>>>,
@@ -66,8 +68,9 @@ impl Engine {
             shared,
             orders,
             line: None,
+            pending: Pending::new(finder.as_ref().is_some_and(Finder::has_several_addresses)),
             finder,
-            pending: Pending::default(),
+            follows_records: false,
             watches: Watches::default(),
             raw: Vec::new(),
             first,
@@ -133,12 +136,19 @@ impl Engine {
     fn on_order(&mut self, order: Order) {
         match order {
             Order::Ask(question, caller) => {
+                if !self.follows_records
+                    && matches!(*question, Question::Records(AboutRecords::Follow { .. }))
+                {
+                    self.follows_records = true;
+                    self.update_observing();
+                }
                 self.pending.add(*question, caller, self.sender().as_ref());
             }
             Order::Watch(scope, answer) => {
                 let lost = self.lost_told.then(|| self.shared.why());
                 let watch = self.watches.begin(scope, lost.as_deref());
                 self.watches.ask(self.sender().as_ref());
+                self.update_observing();
                 let _ = answer.send(watch);
             }
             Order::SubscribeRaw(sender) => {
@@ -150,7 +160,7 @@ impl Engine {
             }
             Order::Late { hurries } => {
                 self.silence.hurries = hurries;
-                self.find(Finder::late);
+                self.on_late();
                 if !self.silence.is_timed {
                     self.watch_silence(Instant::now());
                 }
@@ -172,17 +182,40 @@ impl Engine {
         if self.line.as_ref().is_some_and(|line| line.forgets) {
             questions.into_iter().for_each(|question| self.say(SUBSCRIBE, question));
         }
-        if self.watches.is_empty() {
-            self.find(|finder| finder.set_knows(true));
+        self.update_observing();
+    }
+
+    fn update_observing(&mut self) {
+        let is_observing = self.follows_records || !self.watches.is_empty();
+        self.find(|finder| finder.set_observing(is_observing));
+    }
+
+    /// A response is overdue. How fast other nodes are tried depends on whether this one has a quorum.
+    fn on_late(&mut self) {
+        self.find(Finder::late);
+        if self.socket().is_some() {
+            self.probe_quorum();
         }
+    }
+
+    /// A node's view of any election shows whether it has a quorum.
+    fn probe_quorum(&self) {
+        if let Ok(election) = ElectionName::new("any") {
+            self.say(PING, Question::View { election });
+        }
+    }
+
+    fn on_founding(&mut self, founding: ClusterId) {
+        self.shared.founding.get_or_init(|| founding);
+        self.find(|finder| finder.set_founding(founding));
     }
 
     fn on_found(&mut self, found: Discovery) {
         let Some(finder) = &mut self.finder else { return };
         match found {
-            Discovery::Node(line, origin) if !self.pending.minds_a_move() => {
+            Discovery::Node(line, target) if !self.pending.minds_a_move() => {
                 self.disconnect("another connection serves better");
-                self.on_connected(*line, Some(origin));
+                self.on_connected(*line, Some(target));
             }
             Discovery::TwoClusters => {
                 let why = finder.why();
@@ -193,18 +226,21 @@ impl Engine {
             _ => {
                 finder.advance();
                 self.shared.set_why(&finder.why());
-                if let Some(error) = finder.hopeless() {
-                    self.on_hopeless(error);
+                if let Some(error) = finder.fatal_error() {
+                    self.on_fatal_error(error);
                 }
             }
         }
     }
 
-    fn on_connected(&mut self, line: Line, origin: Option<Origin>) {
+    fn on_connected(&mut self, line: Line, target: Option<Target>) {
         self.silence.connected(Instant::now());
         self.has_spoken = false;
+        if let Some(founding) = line.founding {
+            self.on_founding(founding);
+        }
         self.shared.attach(&line);
-        self.find(|finder| finder.connected(&line, origin));
+        self.find(|finder| finder.connected(&line, target));
         if let Some(about) = &line.about {
             tracing::debug!(node = %about.name, local = about.local, "connected");
             self.tell_raw(ClientEvent::Connected(about.clone()));
@@ -220,7 +256,7 @@ impl Engine {
     }
 
     /// Every node refuses. The finder goes on all the same, for as long as a handle lives.
-    fn on_hopeless(&mut self, error: ClientError) {
+    fn on_fatal_error(&mut self, error: ClientError) {
         // Certificates are replaced while the client goes on.
         let is_final = !matches!(error, ClientError::Untrusted { .. });
         let why = error.to_string();
@@ -260,7 +296,7 @@ impl Engine {
         self.silence.heard(self.last_word);
         (self.has_spoken, self.lost_told) = (true, false);
         if let NodeFrame::Answer { reply: Reply::Alive { clients, .. }, .. } = frame {
-            self.find(|finder| finder.set_crowd(clients));
+            self.find(|finder| finder.set_clients(clients));
         }
         match frame {
             NodeFrame::Answer { number: LEARN, reply: Reply::Voters(ref addresses) } => {
@@ -276,6 +312,7 @@ impl Engine {
                     self.tell_raw(ClientEvent::Frame(frame));
                 }
             }
+            NodeFrame::Answer { reply: Reply::Founding(id), .. } => self.on_founding(id),
             NodeFrame::Answer { number: PING, reply: Reply::View(sighting) } => {
                 self.on_view(&sighting.view);
             }
@@ -290,7 +327,9 @@ impl Engine {
             }
             NodeFrame::Answer { number: LAST_SUBSCRIBE.., .. } | NodeFrame::Board { .. } => {}
             NodeFrame::Answer { number, reply } if number >= OWN_NUMBERS => {
-                self.pending.answered(number, reply);
+                if self.pending.answered(number, reply) {
+                    self.find(Finder::answered);
+                }
             }
             NodeFrame::Answer { .. } | NodeFrame::Contests(_) => {
                 self.tell_raw(ClientEvent::Frame(frame));
@@ -309,8 +348,7 @@ impl Engine {
 
     /// A node that tells observers that it does not know has no quorum behind it.
     fn on_view(&mut self, view: &View) {
-        let knows = *view != View::Unknown || self.watches.is_empty();
-        self.find(|finder| finder.set_knows(knows));
+        self.find(|finder| finder.set_has_quorum(*view != View::Unknown));
     }
 
     /// Asks where the nodes are. By the time that the present one is gone, all others may have been
@@ -348,6 +386,9 @@ impl Engine {
     fn on_time(&mut self) {
         let now = Instant::now();
         self.pending.pass_time(self.sender().as_ref(), &self.shared.why());
+        if self.pending.is_late() {
+            self.on_late();
+        }
         if self.watches.next_deadline().is_some_and(|at| now >= at) {
             self.watches.ask(self.sender().as_ref());
         }
@@ -376,12 +417,10 @@ impl Engine {
         match self.silence.remedy(arrived, now) {
             Some(Remedy::Ping) => {
                 self.say(PING, Question::Ping);
-                // While there is no election below a watched prefix, the node has nothing to push when
-                // it ceases to know. Any name will do to ask for that.
-                if self.watches.have_prefixes()
-                    && let Ok(election) = ElectionName::new("any")
-                {
-                    self.say(PING, Question::View { election });
+                // A node that loses its quorum pushes nothing about records, or about a prefix
+                // without elections.
+                if self.follows_records || self.watches.have_prefixes() {
+                    self.probe_quorum();
                 }
             }
             Some(Remedy::GiveUp(silence)) => {

@@ -3,13 +3,15 @@
 use std::{sync::Arc, time::Duration};
 
 use tenure_core::{ClusterId, Incarnation, NodeId, NodeName};
+use tenure_protocol::finder::Distance;
 use tokio::sync::mpsc;
 
 use super::ClientError;
 use crate::{
     transport::{
-        Distance, LocalClient,
+        LocalClient,
         conn::Stream,
+        distance,
         framing::{FrameError, FrameReader, Packet, Patience},
         handshake::Connection,
         outbox::{Bound, Outbox},
@@ -115,6 +117,8 @@ pub(super) struct Line {
     pub(super) to: LineSender,
     /// None within the process: the node introduces itself there by its answers.
     pub(super) about: Option<Connected>,
+    /// The founding id of the node's cluster, if the node knew it when the connection was made.
+    pub(super) founding: Option<ClusterId>,
     /// Whether the node understands [`crate::wire::Question::Unsubscribe`].
     pub(super) forgets: bool,
     /// How many the node served when this connection was made.
@@ -131,8 +135,8 @@ impl Line {
         let Connection { conn, mut reader, welcome, .. } = dialled;
         // A process that shows its death to nobody hides where it is.
         let hidden = host.boot.is_empty().then(this_host);
-        let distance = Distance::between(&welcome.host, hidden.as_ref().unwrap_or(host));
-        let Welcome { cluster, id, name, incarnation, clients, forgets, .. } = welcome;
+        let distance = distance(&welcome.host, hidden.as_ref().unwrap_or(host));
+        let Welcome { cluster, id, name, incarnation, clients, forgets, founding, .. } = welcome;
         let about = Connected { cluster, id, name, incarnation, local: conn.is_unix() };
         let term = conn.ends().map(Term::before);
         reader.expect(MAX_CLIENT_FRAME, PATIENCE);
@@ -140,14 +144,23 @@ impl Line {
         let socket = Socket { reader, outbox: outbox.clone() };
         let incoming = Incoming::Socket(Box::new(socket));
         let (to, about) = (LineSender::Socket(outbox), Some(about));
-        Self { incoming, to, about, forgets, clients, distance, term }
+        Self { incoming, to, about, founding, forgets, clients, distance, term }
     }
 
     pub(super) fn within(local: LocalClient) -> Self {
         let incoming = Incoming::Here(local.frames);
         let to = LineSender::Here(local.questions);
         let (distance, term) = (Distance::Here, None);
-        Self { incoming, to, about: None, forgets: true, clients: 1, distance, term }
+        Self {
+            incoming,
+            to,
+            about: None,
+            founding: None,
+            forgets: true,
+            clients: 1,
+            distance,
+            term,
+        }
     }
 
     /// A line to the node in this process, which was away: the users of this connection must begin again.

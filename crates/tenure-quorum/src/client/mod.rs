@@ -24,6 +24,7 @@ mod error;
 mod finder;
 mod leader;
 mod line;
+mod options;
 mod orders;
 mod pending;
 mod read;
@@ -37,7 +38,7 @@ mod work;
 use std::{
     path::PathBuf,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -57,10 +58,10 @@ pub use endpoint::{Address, Endpoint, is_loopback, parse_url};
 pub use error::{ClientError, Fate};
 pub use leader::ToLeader;
 pub use line::Connected;
+pub use options::ClientOptions;
 pub use watch::{Watch, Watched};
 
 use crate::{
-    tls::Credentials,
     transport::{LocalClient, draw_incarnation, handshake::Dialling, this_host},
     wire::{
         AboutRecords, ClientFrame, Dialler, Hello, Host, Interest, NodeFrame, PROTOCOL, Question,
@@ -68,7 +69,7 @@ use crate::{
     },
 };
 use engine::Engine;
-use finder::{Finder, Seeker};
+use finder::{ClientKind, Finder};
 use line::{Line, LineSender};
 use orders::Order;
 use pending::{Caller, OWN_NUMBERS};
@@ -79,50 +80,6 @@ use watch::Scope;
 const RAW: usize = 65_536;
 /// Pause before a cluster is asked again for what it cannot do yet.
 const NOT_YET: Duration = Duration::from_millis(50);
-
-/// How a client behaves.
-#[derive(Debug, Clone)]
-pub struct ClientOptions {
-    /// Only nodes of this cluster will do. None: the cluster of the node that answers first,
-    /// and none other from then on.
-    pub cluster: Option<ClusterId>,
-    /// Time for each question, and for the first connection. Default 5 s.
-    pub timeout: Duration,
-    /// A node that says nothing for this long, although it was asked, is given up; after this
-    /// long without a node, watches are told. At least a few round trips. Default 1 s. When one
-    /// after the other does, each is allowed twice as long, up to eight times, unless a leader's
-    /// renewal waits.
-    pub silence: Duration,
-    /// Time for one attempt to connect. Default 1 s.
-    pub attempt: Duration,
-    /// Whether a node on this machine may hold this process's pidfd and take its death for
-    /// proof; goes over to the unix socket of such a node. Default true.
-    pub local_proof: bool,
-    /// Speaks for this start of a process. Default: one number for the whole process. Another
-    /// one is for tests, and for a process that stands for several.
-    pub process: Option<Incarnation>,
-    /// In which order endpoints are tried: another one for each number, those on this machine
-    /// first. Default: as given.
-    pub preference: Option<u64>,
-    /// With them, connections over TCP are encrypted, and both ends show a certificate. Default
-    /// none.
-    pub credentials: Option<Credentials>,
-}
-
-impl Default for ClientOptions {
-    fn default() -> Self {
-        Self {
-            cluster: None,
-            timeout: Duration::from_secs(5),
-            silence: Duration::from_secs(1),
-            attempt: Duration::from_secs(1),
-            local_proof: true,
-            process: None,
-            preference: None,
-            credentials: None,
-        }
-    }
-}
 
 /// A host that no node shares: nobody can prove the death of a process there.
 fn elsewhere() -> Host {
@@ -166,6 +123,7 @@ struct ClientState {
     process: Incarnation,
     /// The way to the present node.
     present: Mutex<Present>,
+    founding: OnceLock<ClusterId>,
     /// The cluster is known to have the version for work reports.
     keeps_work: AtomicBool,
 }
@@ -263,18 +221,18 @@ impl Client {
         };
         let (client, orders) = Self::new(process, options.timeout);
         let (first, connected) = oneshot::channel();
-        let seeker = if dialler == Dialler::Client { Seeker::Client } else { Seeker::Relay };
-        let mut finder = Self::finder(seeker, endpoints, dialler, process, options);
+        let kind = if dialler == Dialler::Client { ClientKind::Client } else { ClientKind::Relay };
+        let mut finder = Self::finder(kind, endpoints, dialler, process, options);
         finder.learn(voters);
         // A relay asks for something all the time, and says when an answer is late.
-        let silence = Silence::new(options.silence, seeker == Seeker::Client);
+        let silence = Silence::new(options.silence, kind == ClientKind::Client);
         let engine = Engine::new(client.shared.clone(), orders, Some(finder), silence, Some(first));
         tokio::spawn(engine.run());
         Ok((client, connected))
     }
 
     fn finder(
-        seeker: Seeker,
+        kind: ClientKind,
         endpoints: Vec<Endpoint>,
         dialler: Dialler,
         process: Incarnation,
@@ -295,7 +253,7 @@ impl Client {
         let credentials = options.credentials.clone();
         let silence = silence * 4;
         let how = Dialling { deadline: attempt, silence, local_proof, credentials, turn: 0 };
-        Finder::new(seeker, endpoints, options.preference, hello, how)
+        Finder::new(kind, endpoints, options.preference, hello, how)
     }
 
     /// A client of a node in the same process, without a socket: one end of
@@ -319,7 +277,8 @@ impl Client {
         if others.is_empty() {
             return Err(ClientError::NoEndpoint);
         }
-        let finder = Self::finder(Seeker::Client, others, Dialler::Client, end.process, options);
+        let finder =
+            Self::finder(ClientKind::Client, others, Dialler::Client, end.process, options);
         Ok(Self::served(end, options, Some(finder)))
     }
 
@@ -330,7 +289,7 @@ impl Client {
         let options = ClientOptions { cluster: Some(cluster), ..ClientOptions::default() };
         let endpoints = vec![Endpoint::Unix(file)];
         let finder =
-            Self::finder(Seeker::Mirror, endpoints, Dialler::Client, end.process, &options);
+            Self::finder(ClientKind::Mirror, endpoints, Dialler::Client, end.process, &options);
         Self::served(end, &options, Some(finder))
     }
 
@@ -354,6 +313,7 @@ impl Client {
         let shared = Arc::new(ClientState {
             process,
             present: Mutex::default(),
+            founding: OnceLock::new(),
             keeps_work: AtomicBool::new(false),
         });
         let (orders, ordered) = mpsc::unbounded_channel();
@@ -377,6 +337,13 @@ impl Client {
     #[must_use]
     pub fn connected(&self) -> Option<Connected> {
         self.shared.present().about.clone()
+    }
+
+    /// The random id of this founding of the cluster, once a node has reported it. From then on the
+    /// client uses no node with another one.
+    #[must_use]
+    pub fn founding(&self) -> Option<ClusterId> {
+        self.shared.founding.get().copied()
     }
 
     /// Why there was no connection when there was none last, in words.
@@ -552,11 +519,8 @@ impl Client {
         }
     }
 
-    /// Says that an answer is late which a lease depends on, or for which somebody waits, or that one
-    /// has come, late or in time. While it is late, another node is connected, or the same one anew, and
-    /// used once a quorum has answered there. The pauses between two such attempts grow up to 30 s, until
-    /// an answer comes in time. A client that has lost its node together with many others waits for its
-    /// turn no longer.
+    /// Reports that a response is overdue, or that one has arrived. While one is overdue, the client
+    /// tries other nodes and moves to the first that has a quorum; see [`tenure_protocol::finder`].
     pub fn set_late(&self, is_late: bool) {
         let order = if is_late { Order::Late { hurries: true } } else { Order::Answered };
         // When the task has ended, there is nothing to mend.

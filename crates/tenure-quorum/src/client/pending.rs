@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use tenure_core::Moment;
-use tenure_protocol::requests::{Request, Requests};
+use tenure_protocol::requests::{REPEAT, Request, Requests};
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{ClientError, line::LineSender};
-use crate::wire::{ClientFrame, Question, Reply};
+use crate::wire::{AboutRecords, ClientFrame, Question, Reply};
 
 /// Numbers from here on are the client's own; posted frames have lower ones.
 pub(super) const OWN_NUMBERS: u64 = 1 << 63;
@@ -47,6 +47,18 @@ fn is_spent(call: &Request<Caller>) -> bool {
     call.owner.sent > 0 && matches!(call.question, Question::TransferQuorum { .. })
 }
 
+/// Whether only a node with a quorum can respond to this.
+fn needs_quorum(question: &Question) -> bool {
+    match question {
+        Question::Wish { .. } | Question::Renew { .. } | Question::Confirm => true,
+        Question::Records(about) => !matches!(
+            about,
+            AboutRecords::Follow { .. } | AboutRecords::Find { present: false, .. }
+        ),
+        _ => false,
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Pending {
     calls: Requests<Caller>,
@@ -55,16 +67,51 @@ pub(super) struct Pending {
     /// No deadline of a call comes before this; it may be too early, never too late.
     first_deadline: Option<Instant>,
     is_connected: bool,
-}
-
-impl Default for Pending {
-    fn default() -> Self {
-        let calls = Requests::of_callers();
-        Self { calls, epoch: Instant::now(), first_deadline: None, is_connected: false }
-    }
+    /// False for a client with a single address: it reads that node's own view.
+    reads_anywhere: bool,
+    /// When a quorum last responded, or a call was last reported as late.
+    quiet_since: Moment,
 }
 
 impl Pending {
+    pub(super) fn new(reads_anywhere: bool) -> Self {
+        Self {
+            calls: Requests::of_callers(),
+            epoch: Instant::now(),
+            first_deadline: None,
+            is_connected: false,
+            reads_anywhere,
+            quiet_since: Moment::default(),
+        }
+    }
+
+    /// Whether a call should move to another node if this one does not respond to it.
+    fn may_move(&self, question: &Question) -> bool {
+        match question {
+            // A long poll, and a request that is never sent twice.
+            Question::Records(AboutRecords::Follow { .. }) | Question::TransferQuorum { .. } => {
+                false
+            }
+            Question::Confirm => self.reads_anywhere,
+            question => needs_quorum(question) || self.reads_anywhere,
+        }
+    }
+
+    fn late_at(&self) -> Option<Moment> {
+        let (_, oldest) = self.calls.iter().find(|(_, call)| self.may_move(&call.question))?;
+        Some(oldest.first_sent()?.max(self.quiet_since) + REPEAT)
+    }
+
+    /// Whether the client should look for another node; true at most once per [`REPEAT`].
+    pub(super) fn is_late(&mut self) -> bool {
+        let now = self.now();
+        let is_late = self.is_connected && self.late_at().is_some_and(|at| at <= now);
+        if is_late {
+            self.quiet_since = now;
+        }
+        is_late
+    }
+
     fn now(&self) -> Moment {
         Moment::default() + self.epoch.elapsed()
     }
@@ -137,8 +184,20 @@ impl Pending {
         }
     }
 
-    pub(super) fn answered(&mut self, number: u64, reply: Reply) {
-        let (number, now) = (number - OWN_NUMBERS, self.now());
+    /// Passes a response to its caller. Returns whether it came from a quorum.
+    pub(super) fn answered(&mut self, number: u64, reply: Reply) -> bool {
+        let number = number - OWN_NUMBERS;
+        let is_from_quorum = !matches!(reply, Reply::Unavailable { .. } | Reply::Denied { .. })
+            && self.calls.get(number).is_some_and(|call| needs_quorum(&call.question));
+        if is_from_quorum {
+            self.quiet_since = self.now();
+        }
+        self.complete(number, reply);
+        is_from_quorum
+    }
+
+    fn complete(&mut self, number: u64, reply: Reply) {
+        let now = self.now();
         let is_wish =
             self.calls.get(number).is_some_and(|it| matches!(it.question, Question::Wish { .. }));
         if let (true, Reply::Unavailable { why }) = (is_wish, &reply) {
@@ -168,9 +227,10 @@ impl Pending {
         self.send(line);
     }
 
-    /// When [`Pending::pass_time`] must be called at the latest.
+    /// When [`Pending::pass_time`] and [`Pending::is_late`] must be called at the latest.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        let again = self.calls.next_deadline().filter(|_| self.is_connected);
+        let again = self.calls.next_deadline().into_iter().chain(self.late_at()).min();
+        let again = again.filter(|_| self.is_connected);
         let again = again.map(|at| self.epoch + at.since(Moment::default()));
         again.into_iter().chain(self.first_deadline).min()
     }

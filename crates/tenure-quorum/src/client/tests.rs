@@ -72,7 +72,10 @@ impl Answering {
                     TransportEvent::ClientFrame { client, frame, .. } => {
                         let to = &known[&client];
                         let number = frame.number;
-                        if !matches!(frame.question, Question::Ping | Question::Voters) {
+                        let is_probe =
+                            number == u64::MAX && matches!(frame.question, Question::View { .. });
+                        if !is_probe && !matches!(frame.question, Question::Ping | Question::Voters)
+                        {
                             list.lock().unwrap().push(frame.question.clone());
                         }
                         if let Some(reply) = behaviour(&frame, to) {
@@ -124,6 +127,7 @@ fn replying(replies: impl IntoIterator<Item = Reply>) -> Behaviour {
     Box::new(move |frame, _| match frame.question {
         Question::Ping => Some(Reply::Pong),
         Question::Voters => None,
+        Question::View { .. } if frame.number == u64::MAX => None,
         _ => replies.pop_front(),
     })
 }

@@ -323,6 +323,7 @@ impl Driver {
             flushes: self.flushes.clone(),
             renewals: self.voter.renewals().clone(),
             replaces: self.transport.identity().replaces.clone(),
+            founding: self.transport.founding(),
         }
     }
 
@@ -336,6 +337,9 @@ impl Driver {
         let is_due = self.replica.next_deadline() <= clock::moment();
         if std::mem::take(&mut self.asked) || is_due {
             self.replica.handle(Input::Tick, clock::now());
+        }
+        if let Some(lineage) = self.replica.ledger().lineage() {
+            self.transport.set_founding(lineage.founding);
         }
         let (mut waiting, mut hurried) = (BTreeSet::new(), false);
         while let Some(output) = self.replica.poll() {

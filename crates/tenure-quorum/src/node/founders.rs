@@ -104,7 +104,13 @@ pub(super) fn heed_directory(
     let Some(strangers) = strangers else {
         return Err(StorageError::OtherCluster { path, found, expected }.into());
     };
-    if !strangers.is_empty() {
+    if strangers.is_empty() {
+        tracing::warn!(
+            "--peers differs from the list that founded cluster {found}: {} stays in that cluster, as \
+             its data directory says",
+            config.name
+        );
+    } else {
         tracing::warn!(
             "{} goes on in cluster {found}, as its data directory says. That cluster does not know {}, though \
              --peers does: a node that is new there is started with --join",
@@ -118,29 +124,23 @@ pub(super) fn heed_directory(
     Ok(())
 }
 
-/// The names of this list that the cluster of a directory does not know. None when the list names no other
-/// node of it where it is: then it is the list of another cluster.
+/// The names in this list that the directory's cluster does not know. None if it knows none of the
+/// other nodes: then the list is that of another cluster. Addresses do not count, because they can be
+/// written in many ways, and nodes move.
 fn strangers(
     directory: &DataDir,
     others: &[(NodeName, String)],
 ) -> Result<Option<Vec<String>>, StorageError> {
-    if others.is_empty() {
+    // A relay knows no names. It only connects to nodes with its cluster id anyway.
+    if others.is_empty() || directory.voters()?.is_some() {
         return Ok(Some(Vec::new()));
-    }
-    if let Some(voters) = directory.voters()? {
-        // A relay knows addresses and no names.
-        let is_known = voters.is_empty() || others.iter().any(|(_, at)| voters.contains(at));
-        return Ok(is_known.then(Vec::new));
     }
     let restored = look(directory.path())?.1;
     // Without a log, the others say what there is.
     let Ok(remains) = Remains::read(restored) else { return Ok(Some(Vec::new())) };
     let members = remains.ledger().members();
-    let is_where_it_was = |(name, at): &(NodeName, String)| {
-        members.find(name).is_some_and(|(_, member)| member.address == *at)
-    };
     // A cluster of one knows nobody. It may have been founded by mistake, where the list means the real one.
-    let is_known = others.iter().any(is_where_it_was);
+    let is_known = others.iter().any(|(name, _)| members.find(name).is_some());
     let unknown = others.iter().filter(|(name, _)| members.find(name).is_none());
     Ok(is_known.then(|| unknown.map(|(name, _)| name.to_string()).collect()))
 }

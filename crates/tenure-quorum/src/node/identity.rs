@@ -14,6 +14,7 @@ use super::{
     error::random,
     founders::{begun, cluster_id, founding_members, heed_directory, new_cluster, waits},
     introduction::{Acquaintance, others},
+    own_name::listen_towards_peers,
 };
 use crate::{
     client::{Client, ClientOptions, Endpoint},
@@ -78,7 +79,8 @@ pub(super) async fn prepare(mut config: NodeConfig) -> Result<Outfit, NodeError>
     let expected = Expectation { name: Some(config.name.clone()), ..Expectation::default() };
     let mut directory = DataDir::open(&config.data_dir, Some(&expected))?;
     heed_directory(&mut config, &mut directory)?;
-    let listener = Listener::bind(&config.listen, Some(&config.data_dir.join(SOCKET)))?;
+    let mut listener = Listener::bind(&config.listen, Some(&config.data_dir.join(SOCKET)))?;
+    listen_towards_peers(&mut listener, &config).await?;
     let mut address = match &config.advertise {
         Some(address) => address.clone(),
         None => listener.address().to_string(),

@@ -256,6 +256,12 @@ impl Member {
     }
 
     fn carry_out(&mut self) {
+        let transport = &self.connections.transport;
+        if transport.founding().is_none()
+            && let Some(founding) = self.upstream.founding()
+        {
+            transport.set_founding(founding);
+        }
         let mut posted = 0;
         while let Some(effect) = self.relay.poll() {
             if posted == IN_ONE_WRITE {

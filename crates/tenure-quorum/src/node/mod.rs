@@ -15,6 +15,7 @@ mod guests;
 mod identity;
 mod introduction;
 mod member;
+mod own_name;
 mod strangers;
 
 use std::{

@@ -34,9 +34,9 @@ pub enum StorageError {
     },
     /// The operator pointed a node at the data of another cluster. Nothing was touched.
     #[error(
-        "the data directory {} belongs to cluster {found}, and what is given means another one ({expected}): to go on \
-         there, let --peers name its nodes where they are (and --cluster what it did before); \
-         for a new cluster, give an empty directory with --data-dir",
+        "the data directory {} belongs to cluster {found}, and what is given means another one ({expected}): to keep \
+         its data, start the node with its former --peers and --cluster, and let new nodes --join it; \
+         to join another cluster or found a new one, give an empty directory with --data-dir",
         path.display()
     )]
     OtherCluster {

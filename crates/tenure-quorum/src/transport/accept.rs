@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use tenure_core::ledger::Lineage;
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -58,6 +59,7 @@ impl From<FrameError> for Failure {
 /// Hears a stranger out, and serves it to its end when it is let in.
 pub(crate) async fn receive(hub: Arc<Hub>, conn: Arc<Conn>, proof: Option<Proof>) {
     let stranger = hub.let_wait(&conn);
+    let welcome_has_founding = hub.founding().is_some();
     let mut reader =
         FrameReader::new(Stream(conn.clone()), MAX_HELLO, Patience::Whole(HELLO_DEADLINE));
     let heard = tokio::select! {
@@ -73,7 +75,9 @@ pub(crate) async fn receive(hub: Arc<Hub>, conn: Arc<Conn>, proof: Option<Proof>
             reader.expect(MAX_PEER_FRAME, Patience::Piece(hub.settings.silence()));
             peer::serve(&hub, reader, present, proof).await;
         }
-        Ok(Ok((Guest::Client(present, owner), hello, proof))) => {
+        Ok(Ok((Guest::Client(mut present, owner), hello, proof))) => {
+            present.awaits_founding =
+                !welcome_has_founding && hello.speaks.most >= Lineage::SINCE_VERSION;
             reader.expect(MAX_CLIENT_FRAME, CLIENT_PATIENCE);
             let _shown = conn.shown().and_then(|it| hub.shown.note(it, clock::wall));
             client_conn::serve(&hub, conn, reader, present, &hello, owner, proof).await;
@@ -177,7 +181,9 @@ async fn judge(
     if conn.lacks_encryption() {
         return Err(Rejected::Unencrypted);
     }
-    hub.identity.check(hello).inspect_err(|why| note_stranger(hub, conn, hello, why))?;
+    hub.identity
+        .check(hello, hub.founding())
+        .inspect_err(|why| note_stranger(hub, conn, hello, why))?;
     if let Some(bearer) = conn.bearer() {
         admission::check_bearer(bearer, &hello.dialler)?;
     }

@@ -90,17 +90,18 @@ impl Identity {
             socket: socket.map(str::to_owned),
             clients,
             forgets: true,
+            founding: None,
             near: Vec::new(),
         }
     }
 
     /// Whether a stranger speaks our language and means our cluster.
-    pub(crate) fn check(&self, hello: &Hello) -> Result<(), Rejected> {
+    pub(crate) fn check(&self, hello: &Hello, founding: Option<ClusterId>) -> Result<(), Rejected> {
         if hello.protocol != PROTOCOL {
             return Err(Rejected::Protocol { ours: PROTOCOL, theirs: hello.protocol });
         }
         match hello.cluster {
-            Some(theirs) if theirs != self.cluster => {
+            Some(theirs) if theirs != self.cluster && Some(theirs) != founding => {
                 let replaced = self.replaces.contains(&theirs);
                 Err(Rejected::Cluster { ours: self.cluster, theirs, replaced })
             }

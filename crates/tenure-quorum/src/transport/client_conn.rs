@@ -61,6 +61,7 @@ pub(crate) async fn serve(
         observed = death(proof.as_ref()) => Some(observed),
         () = outbox.drive() => None,
         () = hub.closed() => None,
+        () = send_founding(hub, &guest.to), if present.awaits_founding => None,
     };
     outbox.close();
     let dead = dead.or_else(|| proof.as_ref().filter(|it| it.is_dead()).map(|_| clock::wall()));
@@ -75,6 +76,13 @@ pub(crate) async fn serve(
     if dead.is_none() {
         linger(hub.clone(), process, proof, flow.settled()).await;
     }
+}
+
+/// Sends the founding id as soon as the node knows it. Never returns.
+pub(super) async fn send_founding(hub: &Hub, to: &ClientSender) {
+    let reply = Reply::Founding(*hub.founding.wait().await);
+    to.send(NodeFrame::Answer { number: u64::MAX, reply });
+    std::future::pending::<()>().await;
 }
 
 /// The client at the other end.

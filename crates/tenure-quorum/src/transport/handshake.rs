@@ -76,6 +76,10 @@ pub(crate) enum DialError {
     Frame(#[from] FrameError),
     #[error("connected, but the connection was closed without a word")]
     Closed,
+    #[error(
+        "it reports no founding id: it is catching up, or belongs to a new cluster with the same peers"
+    )]
+    NoFounding,
     #[error("it speaks protocol version {0}, this is version {PROTOCOL}")]
     Protocol(u16),
     #[error("{0}")]

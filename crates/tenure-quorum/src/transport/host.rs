@@ -9,6 +9,7 @@ use std::{
 };
 
 use tenure_core::Incarnation;
+use tenure_protocol::finder::Distance;
 
 use crate::wire::Host;
 
@@ -43,26 +44,14 @@ pub(super) fn own_files() -> MutexGuard<'static, BTreeSet<PathBuf>> {
     FILES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// How far a node is from this process.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Distance {
-    /// On this machine, where it can hold this process's pidfd.
-    Here,
-    /// On this machine, in another container.
-    Beside,
-    /// On another machine.
-    Elsewhere,
-}
-
-impl Distance {
-    pub(crate) fn between(one: &Host, other: &Host) -> Self {
-        if share_machine(one, other) {
-            Self::Here
-        } else if one.boot == other.boot {
-            Self::Beside
-        } else {
-            Self::Elsewhere
-        }
+/// How far apart processes on these two hosts are.
+pub(crate) fn distance(one: &Host, other: &Host) -> Distance {
+    if share_machine(one, other) {
+        Distance::Here
+    } else if one.boot == other.boot {
+        Distance::Beside
+    } else {
+        Distance::Elsewhere
     }
 }
 

@@ -10,9 +10,9 @@ use std::{
 };
 
 use rustix::process::{Resource, getrlimit};
-use tenure_core::{Incarnation, NodeId, NodeName, WallTime, ledger::Versions};
+use tenure_core::{ClusterId, Incarnation, NodeId, NodeName, WallTime, ledger::Versions};
 use tokio::{
-    sync::{Notify, Semaphore, mpsc::UnboundedSender},
+    sync::{Notify, Semaphore, SetOnce, mpsc::UnboundedSender},
     task::yield_now,
     time::timeout,
 };
@@ -150,6 +150,8 @@ pub(crate) struct Room {
 #[derive(Debug)]
 pub(crate) struct Hub {
     pub(crate) identity: Identity,
+    /// The founding id of the cluster, once this node knows it.
+    pub(crate) founding: SetOnce<ClusterId>,
     /// The unix socket, when there is one.
     pub(crate) socket: Option<String>,
     pub(crate) settings: Settings,
@@ -182,6 +184,7 @@ impl Hub {
     ) -> Self {
         Self {
             identity,
+            founding: SetOnce::new(),
             socket,
             settings,
             refusals: Refusals::default(),
@@ -236,7 +239,12 @@ impl Hub {
 
     /// The answer to an end that may stay.
     pub(crate) fn welcome(&self) -> Welcome {
-        self.identity.welcome(self.socket.as_deref(), self.room().clients)
+        let welcome = self.identity.welcome(self.socket.as_deref(), self.room().clients);
+        Welcome { founding: self.founding(), ..welcome }
+    }
+
+    pub(crate) fn founding(&self) -> Option<ClusterId> {
+        self.founding.get().copied()
     }
 
     /// The members as the ledger shows them now. Connections of removed nodes are closed.
@@ -370,7 +378,7 @@ impl Hub {
         }
         room.clients += 1;
         drop(room);
-        Ok(PresentClient { hub: self.clone(), key: self.next_key() })
+        Ok(PresentClient { awaits_founding: false, hub: self.clone(), key: self.next_key() })
     }
 }
 
@@ -438,6 +446,8 @@ impl Drop for Present {
 /// A client's connection, as long as this value lives.
 #[derive(Debug)]
 pub(crate) struct PresentClient {
+    /// The client must be sent the founding id as soon as it is known.
+    pub(crate) awaits_founding: bool,
     hub: Arc<Hub>,
     pub(crate) key: u64,
 }

@@ -83,6 +83,20 @@ impl Listener {
         Ok(Self { tcp, unix, address: bound })
     }
 
+    /// Whether only this machine can reach the TCP port.
+    pub(crate) fn is_loopback_only(&self) -> bool {
+        self.tcp.iter().all(|tcp| tcp.local_addr().is_ok_and(|at| at.ip().is_loopback()))
+    }
+
+    /// Also listens on `address`, which becomes [`Listener::address`].
+    pub(crate) fn add(&mut self, address: SocketAddr) -> Result<(), BindError> {
+        let failed =
+            |errno: Errno| BindError::Tcp { address: address.to_string(), source: errno.into() };
+        self.tcp.push(bind_one(address).map_err(failed)?);
+        self.address = address;
+        Ok(())
+    }
+
     /// The TCP address, with the port that the kernel chose when 0 was asked for.
     #[must_use]
     pub fn address(&self) -> SocketAddr {

@@ -1,12 +1,16 @@
 //! A client in the process of its node: the same frames, through channels.
 
-use std::sync::{Arc, Mutex};
+use std::{
+    pin::pin,
+    sync::{Arc, Mutex},
+};
 
 use tenure_core::Incarnation;
 use tokio::sync::mpsc;
 
 use super::{
     LocalClient,
+    client_conn::send_founding,
     event::{Flow, TransportEvent},
     hub::Hub,
     sender::{CLIENT_BOUND, Channel, ClientSender},
@@ -42,12 +46,14 @@ pub(crate) async fn serve(hub: Arc<Hub>, ends: LocalEnds) {
     let refusals = hub.refusals.clone();
     let (reads_parts, veiled_for) = (true, None);
     let to = ClientSender { way, reads_parts, veiled_for, refusals };
-    hub.tell(TransportEvent::ClientUp { client, process, member: None, to });
+    hub.tell(TransportEvent::ClientUp { client, process, member: None, to: to.clone() });
+    let mut founding = pin!(send_founding(&hub, &to));
     let flow = Flow::new(u32::try_from(QUESTIONS).unwrap_or(u32::MAX));
     loop {
         let frame = tokio::select! {
             frame = questions.recv() => frame,
             () = hub.closed() => None,
+            () = &mut founding => None,
         };
         let Some(frame) = frame else { break };
         let hold = flow.room_for(0).await;

@@ -76,7 +76,7 @@ mod veil;
 use tenure_core::Incarnation;
 use tokio::sync::mpsc;
 
-pub(crate) use host::Distance;
+pub(crate) use host::distance;
 pub use host::{draw_incarnation, random_u64, this_host};
 pub use owner::SocketOwner;
 #[cfg(feature = "node")]

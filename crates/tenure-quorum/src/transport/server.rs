@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use tenure_core::{NodeId, WallTime, ledger::Members};
+use tenure_core::{ClusterId, NodeId, WallTime, ledger::Members};
 use tokio::{sync::mpsc::UnboundedSender, task::JoinHandle};
 
 pub use super::{
@@ -125,6 +125,17 @@ impl Transport {
     /// ever used here are let in: this node may have been away while they were added.
     pub fn set_members(&self, members: &Members) {
         self.hub.set_roll(Roll::of(members));
+    }
+
+    /// The founding id of the cluster, if it has been set.
+    #[must_use]
+    pub fn founding(&self) -> Option<ClusterId> {
+        self.hub.founding()
+    }
+
+    /// Sets the founding id, which clients are then sent. It never changes: later calls do nothing.
+    pub fn set_founding(&self, founding: ClusterId) {
+        let _ = self.hub.founding.set(founding);
     }
 
     /// Whether other nodes may connect, or only clients, as at a node that has no log.

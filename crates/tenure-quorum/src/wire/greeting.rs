@@ -57,7 +57,7 @@ pub struct Hello {
     pub protocol: u16,
     /// Version of its software.
     pub software: String,
-    /// The cluster it means; a client may not know it yet.
+    /// The cluster it means, by cluster id or founding id; a client may not know it yet.
     pub cluster: Option<ClusterId>,
     /// What kind of process dials.
     pub dialler: Dialler,
@@ -112,6 +112,10 @@ pub struct Welcome {
     /// Whether the node understands [`Question::Unsubscribe`](super::Question::Unsubscribe).
     #[serde(default)]
     pub forgets: bool,
+    /// The random id of this founding of the cluster. None before cluster version 4, and while the
+    /// node has not caught up that far; see [`Reply::Founding`](super::Reply::Founding).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub founding: Option<ClusterId>,
     /// Always empty, and not read. Nodes of an earlier release name the sockets of their neighbours.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub near: Vec<(String, String)>,

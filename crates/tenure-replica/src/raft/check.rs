@@ -57,6 +57,12 @@ pub(crate) enum StepError {
         /// Where its log ends now.
         last: u64,
     },
+    /// This node and the leader have committed different entries. It must stop.
+    #[error("the leader has committed a different entry at index {index}")]
+    Diverged {
+        /// An index at which the terms differ.
+        index: u64,
+    },
 }
 
 /// What the checks need to know of the receiver.

@@ -100,6 +100,9 @@ impl Consensus {
             leader: NodeId::new(raft.leader_id),
         };
         receiver.check(&message)?;
+        if self.contradicts_committed(&message) {
+            return Err(StepError::Diverged { index: message.index });
+        }
         let from = message.from;
         if message.kind == MessageKind::TimeoutNow {
             // Only the leader can hand over: from another node, or late, this would depose a
@@ -121,6 +124,27 @@ impl Consensus {
             Err(::raft::Error::StepPeerNotFound) => Err(StepError::NotMember(from)),
             Err(_) => Err(StepError::Malformed { from, problem: "the library refused it" }),
         }
+    }
+
+    /// Whether an append follows an entry that both ends have committed, with different terms.
+    fn contradicts_committed(&self, message: &RaftMessage) -> bool {
+        let raft = &self.node.raft;
+        message.kind == MessageKind::Append
+            && message.term >= raft.term
+            && message.index <= message.commit.min(raft.raft_log.committed)
+            // The library returns 0 for an entry that was compacted.
+            && raft.raft_log.term(message.index).is_ok_and(|term| term != 0 && term != message.log_term)
+    }
+
+    /// Whether a follower reports a commit index beyond the end of this leader's log. Once a leader
+    /// has committed in its term, every committed entry that a follower of that term has is in its log.
+    pub(crate) fn is_beyond_log(&self, message: &RaftMessage) -> bool {
+        message.kind == MessageKind::AppendResponse
+            && !message.reject
+            && message.index > self.last_index()
+            && message.term == self.node.raft.term
+            && self.is_leader()
+            && self.committed_in_term()
     }
 
     /// Whether everything is written, also a vote that was not even handed out yet: an answer can be

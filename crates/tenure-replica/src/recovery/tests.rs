@@ -175,6 +175,8 @@ fn a_long_silence_raises_tokens_further_and_a_wrong_clock_does_not_use_them_up()
     let remains = Remains::of_snapshot(snapshot(WallTime::from_micros(5))).expect("it can be read");
     let above = |days: u64| remains.beyond_all(WallTime::from_micros(days * 86_400_000_000)).get();
     assert_eq!(above(0), AT_LEAST);
+    // Regression: for twelve days, each restore of a backup gave the same tokens again.
+    assert!(above(2) - above(1) >= 86_399 * CHANGES_A_SECOND);
     assert!(above(365) >= 365 * 86_400 * CHANGES_A_SECOND);
     assert!(above(200_000) < (1 << 53) / 10);
     let nothing = Remains::read(Restored::default());

@@ -5,7 +5,7 @@ use tenure_core::{
     ledger::{self, Command, Event, EventKind, Ledger, MemberChange, Outcome},
 };
 
-use super::{Now, Output, Replica, snapshots::PIECES};
+use super::{Now, Output, Replica, record_entry, snapshots::PIECES};
 use crate::{
     Answer, Entry, EntryKind, Membership, PeerBody, Snapshot,
     codec::{self, DecodeError},
@@ -52,6 +52,7 @@ impl Replica {
         match ledger.unwrap_or_else(|| codec::decode::<Ledger>(&snapshot.data)) {
             Ok(ledger) => {
                 self.ledger = ledger;
+                self.verify(snapshot.index);
                 self.members_changed();
                 self.snapshots.restored(snapshot.data.len());
                 self.dead.begin_again(now.moment);
@@ -65,14 +66,20 @@ impl Replica {
     /// Applies what is committed, as long as there is room for more changes.
     pub(super) fn apply_some(&mut self, now: Now) {
         let mut last = None;
-        while self.room > 0 {
+        while self.room > 0 && !self.divergence.is_detected() {
             let Some(entry) = self.to_apply.pop_front() else { break };
             let before = self.ledger.revision().get();
             self.apply(&entry, now);
+            record_entry(&mut self.ledger, &entry);
+            self.verify(entry.index);
             let changes = self.ledger.revision().get() - before;
             self.room = self.room.saturating_sub(1 + changes);
             last = Some(entry.index);
             if let Some(leading) = &mut self.leading {
+                // The entries of earlier terms show until when a quorum worked.
+                if let Some(outage) = leading.outage.as_mut().filter(|_| !leading.up_to_date) {
+                    outage.since = outage.since.max(self.ledger.last_timestamp());
+                }
                 leading.up_to_date |= entry.term == self.standing.term;
             }
         }

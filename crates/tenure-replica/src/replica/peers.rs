@@ -1,7 +1,7 @@
 //! Frames from and to the other nodes.
 
 use core::time::Duration;
-use tenure_core::NodeId;
+use tenure_core::{NodeId, ledger::Lineage};
 
 use super::{Now, Output, Replica};
 use crate::{PeerBody, PeerFrame, RaftRole, mesh::Route, raft::StepError, takeover::Attempt};
@@ -36,6 +36,10 @@ impl Replica {
             self.note_sign(frame.from, now.moment);
         }
         self.on_body(frame.from, frame.body, now);
+        // After the body: it may be the first message of a new leader.
+        if let Some(checkpoint) = frame.checkpoint.filter(|_| self.leader() == Some(frame.from)) {
+            self.on_checkpoint(checkpoint);
+        }
     }
 
     pub(super) fn on_body(&mut self, from: NodeId, body: PeerBody, now: Now) {
@@ -51,18 +55,26 @@ impl Replica {
                 if self.consensus.stands_back(&message) {
                     self.takeover.give_way(now.moment);
                 }
-                // A message that cannot be used is dropped like one that was lost.
-                if let Err(error @ StepError::LogLost { .. }) = self.consensus.step(*message) {
-                    let id = self.config.id;
-                    let member = self.ledger.members().get(id);
-                    let name = member.map_or_else(|| id.to_string(), |it| it.name.to_string());
-                    let why = format!(
-                        "{error}. It must not vote under its old id: start {name} with an empty \
-                         data directory and `tenure node --join`"
-                    );
-                    self.outputs.push_back(Output::Stop { why, outside: true });
+                if self.consensus.is_beyond_log(&message)
+                    && self.ledger.version() >= Lineage::SINCE_VERSION
+                {
+                    self.send(from, PeerBody::Diverged, now);
+                }
+                match self.consensus.step(*message) {
+                    Err(error @ StepError::LogLost { .. }) => {
+                        let why = format!(
+                            "{error}. It must not vote under its old id: start {} with an empty \
+                             data directory and `tenure node --join`",
+                            self.name_of(self.config.id)
+                        );
+                        self.outputs.push_back(Output::Stop { why, outside: true });
+                    }
+                    Err(StepError::Diverged { index }) => self.diverged(index),
+                    // An unusable message is dropped like a lost one.
+                    Ok(()) | Err(_) => {}
                 }
             }
+            PeerBody::Diverged => self.on_diverged(from),
             PeerBody::Ping(rows) => self.mesh.on_ping(from, &rows, now.moment),
             PeerBody::Wishes(wishes) => {
                 for wish in wishes {
@@ -122,6 +134,7 @@ impl Replica {
             contact_ms: contact.map(|age| u32::try_from(age.as_millis()).unwrap_or(u32::MAX)),
             committed: contact.map(|_| self.consensus.committed()),
             founder: self.word_of_founder(to),
+            checkpoint: contact.and_then(|_| self.checkpoint()),
             body,
         }
     }

@@ -53,7 +53,7 @@ impl Replica {
         String::from("no quorum leader yet: an election is under way")
     }
 
-    fn name_of(&self, id: NodeId) -> String {
+    pub(super) fn name_of(&self, id: NodeId) -> String {
         match self.ledger.members().get(id) {
             Some(member) => member.name.to_string(),
             None => format!("node {id}"),
@@ -112,7 +112,7 @@ impl Replica {
     fn contact_moment(&self, now: Moment) -> Option<Moment> {
         let shows_all = self.consensus.applied() >= self.consensus.committed();
         let leads = self.quorum_moment(now).filter(|_| shows_all);
-        leads.max(self.contact.as_follower())
+        leads.max(self.contact.as_follower()).filter(|_| !self.divergence.is_detected())
     }
 
     /// Whether this node is the quorum leader and has committed an entry of its own term. Before

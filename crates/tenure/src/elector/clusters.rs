@@ -1,60 +1,157 @@
-//! Which cluster was found at some addresses before.
+//! Remembers which cluster was at a list of addresses.
 //!
-//! A node that has lost its disk may be made a cluster of its own, at the address that it had. Whoever began to
-//! contend there would lead beside the leaders of the old cluster. A connected elector stays with its cluster;
-//! this module does the same for the next elector, and with a directory for the next process.
+//! Nodes that have lost their disks may found a new cluster at their old addresses. A candidate that
+//! started there would lead beside the leaders of the old cluster. A connected elector stays with its
+//! cluster; this module does the same for the next elector and, given a directory, for the next process.
 //!
-//! Addresses that only this machine reaches are not remembered: clusters to try things with come and go there,
-//! and a lost disk takes the memory along.
+//! Loopback addresses are not remembered: trial clusters come and go there, and a lost disk takes the
+//! record with it.
 
 use std::{
     collections::BTreeMap,
     fs, io,
     path::{Path, PathBuf},
     sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use tenure_core::ClusterId;
-use tenure_quorum::client::{Endpoint, is_loopback};
+use tenure_quorum::{
+    client::{ClientError, Endpoint, is_loopback},
+    wire::ClusterView,
+};
 
 use super::{Elector, ElectorBuilder};
 use crate::{Error, system};
 
-/// Lists of addresses that a process remembers.
-const MOST: usize = 1024;
-/// Letters of such a list that name its file.
-const NAME: usize = 200;
+/// Maximum number of address lists that a process remembers.
+const MAX_LISTS: usize = 1024;
+/// Maximum number of characters of an address list in the name of its file.
+const MAX_NAME_LEN: usize = 200;
+/// Timeout for fetching details that are only stored for later.
+const DETAILS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ElectorBuilder {
-    /// Connects with the cluster that was at these endpoints before, or with one that is meant to take its place.
+    /// Connects to the cluster that was at these endpoints before, or to one that has replaced it.
     pub(super) async fn reach_the_same(self, endpoints: Vec<Endpoint>) -> Result<Elector, Error> {
         let memory = Memory::of(&endpoints, self.clusters.as_deref()).filter(|_| !self.only_looks);
         let elector = self.clone().reach_any(endpoints.clone()).await?;
         let (Some(memory), Some(client)) = (memory, elector.client()) else { return Ok(elector) };
-        let found = match client.connected() {
+        let cluster = match client.connected() {
             Some(node) => node.cluster,
             None => client.cluster().await?.cluster,
         };
-        let before = memory.recall();
-        let other = before.filter(|before| *before != found && self.cluster.is_none());
-        if let Some(known) = other
-            // After `tenure cluster recover` or `restore`.
-            && !client.cluster().await?.replaces.contains(&known)
-        {
-            elector.close();
-            // A stray node may only have answered first.
-            let again = self.cluster(known).reach_any(endpoints).await;
-            return again.map_err(|_| Error::OtherCluster { at: memory.addresses, known, found });
-        }
-        memory.keep(found);
+        let founding = client.founding();
+        let record = match memory.recall() {
+            Some(known) if known.cluster == cluster => {
+                // The cluster id is a hash of the founders: only the founding id names a new founding.
+                let is_named = founding.is_some() && self.cluster == founding;
+                if let Some(expected) =
+                    known.founding.filter(|id| founding != Some(*id) && !is_named)
+                {
+                    elector.close();
+                    let retry = self.cluster(expected).reach_any(endpoints).await;
+                    return retry.map_err(|_| memory.founded_again(expected, founding));
+                }
+                Record { founding, ..known }
+            }
+            Some(known) if self.cluster.is_none() => {
+                let view = client.cluster().await?;
+                if !known.is_replaced_by(&view) {
+                    elector.close();
+                    // A stray node may just have responded first.
+                    let expected = known.founding.unwrap_or(known.cluster);
+                    let retry = self.cluster(expected).reach_any(endpoints).await;
+                    let at = memory.addresses;
+                    let error = Error::OtherCluster { at, known: known.cluster, found: cluster };
+                    return retry.map_err(|_| error);
+                }
+                Record::new(cluster, founding, Some(&view))
+            }
+            _ if memory.file.is_some() => {
+                let view = client.with_timeout(DETAILS_TIMEOUT).cluster().await;
+                Record::new(cluster, founding, view.ok().as_ref())
+            }
+            _ => Record::new(cluster, founding, None),
+        };
+        memory.keep(record);
         Ok(elector)
     }
 }
 
-/// What is known about one list of addresses.
+/// What is remembered of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Record {
+    cluster: ClusterId,
+    founding: Option<ClusterId>,
+    /// If the cluster came from a recovery or a backup: the clusters that it replaced, and its
+    /// revision and node addresses when it was first seen.
+    replaces: Vec<ClusterId>,
+    revision: u64,
+    nodes: Vec<String>,
+}
+
+impl Record {
+    fn new(cluster: ClusterId, founding: Option<ClusterId>, view: Option<&ClusterView>) -> Self {
+        let view = view.filter(|view| !view.replaces.is_empty());
+        let members = view.iter().flat_map(|view| &view.members);
+        Self {
+            cluster,
+            founding,
+            replaces: view.map(|view| view.replaces.clone()).unwrap_or_default(),
+            revision: view.map_or(0, |view| view.revision.get()),
+            nodes: members.map(|member| member.address.clone()).collect(),
+        }
+    }
+
+    /// Whether an operator has put this cluster in the place of the remembered one: by recovering or
+    /// restoring it, or by restoring its backup once more. In that case the new cluster must issue
+    /// higher tokens and have taken over one of the machines. Otherwise both may be alive, as when
+    /// two people recover at the same time.
+    fn is_replaced_by(&self, view: &ClusterView) -> bool {
+        view.replaces.contains(&self.cluster)
+            || (view.replaces.iter().any(|id| self.replaces.contains(id))
+                && view.revision.get() > self.revision
+                && view.members.iter().any(|member| self.nodes.contains(&member.address)))
+    }
+
+    /// One line for each field: its name, then its values.
+    fn details(&self) -> String {
+        let ids = |ids: &[ClusterId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>();
+        format!(
+            "cluster {}\nfounding {}\nreplaces {}\nrevision {}\nnodes {}\n",
+            self.cluster,
+            ids(self.founding.as_slice()).join(" "),
+            ids(&self.replaces).join(" "),
+            self.revision,
+            self.nodes.join(" "),
+        )
+    }
+
+    fn parse(details: &str) -> Option<Self> {
+        let values = |name: &'static str| {
+            let line = details.lines().find_map(|line| line.strip_prefix(name));
+            line.unwrap_or_default().split_whitespace()
+        };
+        Some(Self {
+            cluster: values("cluster").find_map(parse_id)?,
+            founding: values("founding").find_map(parse_id),
+            replaces: values("replaces").filter_map(parse_id).collect(),
+            revision: values("revision").next()?.parse().ok()?,
+            nodes: values("nodes").map(str::to_owned).collect(),
+        })
+    }
+}
+
+fn parse_id(text: &str) -> Option<ClusterId> {
+    u64::from_str_radix(text.trim(), 16).ok().map(ClusterId::new)
+}
+
+/// Where the record for one list of addresses is kept.
 struct Memory {
-    /// The addresses as one text, which does not depend on the order in which they were given.
+    /// The addresses as one text, independent of the order in which they were given.
     addresses: String,
+    /// Holds the cluster id and nothing else, because older programs share it.
     file: Option<PathBuf>,
 }
 
@@ -72,41 +169,68 @@ impl Memory {
         addresses.sort();
         addresses.dedup();
         let addresses = Some(addresses.join(",")).filter(|all| !all.is_empty())?;
-        let is_plain = |it: &char| it.is_ascii_graphic() && *it != '/';
-        let name: String = addresses.chars().filter(is_plain).take(NAME).collect();
+        let is_plain = |c: &char| c.is_ascii_graphic() && *c != '/';
+        let name: String = addresses.chars().filter(is_plain).take(MAX_NAME_LEN).collect();
         Some(Self { addresses, file: directory.map(|directory| directory.join(name)) })
     }
 
-    /// The file counts first: another process may have been told of a new cluster.
-    fn recall(&self) -> Option<ClusterId> {
-        self.written().or_else(|| of_this_process().get(&self.addresses).copied())
+    /// The files take precedence: another process may have accepted a new cluster.
+    fn recall(&self) -> Option<Record> {
+        self.read().or_else(|| of_this_process().get(&self.addresses).cloned())
     }
 
-    fn written(&self) -> Option<ClusterId> {
-        let text = fs::read_to_string(self.file.as_ref()?).ok()?;
-        u64::from_str_radix(text.trim(), 16).ok().map(ClusterId::new)
+    fn read(&self) -> Option<Record> {
+        let file = self.file.as_ref()?;
+        let cluster = parse_id(&fs::read_to_string(file).ok()?)?;
+        let details = fs::read_to_string(details_file(file)).unwrap_or_default();
+        // An older program may have accepted another cluster since the details were written.
+        let record = Record::parse(&details).filter(|record| record.cluster == cluster);
+        Some(record.unwrap_or_else(|| Record::new(cluster, None, None)))
     }
 
-    fn keep(self, cluster: ClusterId) {
-        // No healthy job stops because its user has no place to write to.
-        if let Some(file) = self.file.as_ref().filter(|_| self.written() != Some(cluster))
-            && let Err(error) = replace(file, &format!("{cluster}\n"))
+    fn keep(self, record: Record) {
+        // A healthy job must not fail because its user cannot write there.
+        if let Some(file) = self.file.as_ref().filter(|_| self.read().as_ref() != Some(&record))
+            && let Err(error) = replace(&details_file(file), &record.details())
+                .and_then(|()| replace(file, &format!("{}\n", record.cluster)))
         {
             tracing::info!(file = %file.display(), %error, "the next process will not know this cluster");
         }
         let mut all = of_this_process();
-        if all.insert(self.addresses, cluster).is_none() && all.len() > MOST {
+        if all.insert(self.addresses, record).is_none() && all.len() > MAX_LISTS {
             all.pop_first();
         }
     }
+
+    /// The error for a cluster with the remembered id, but without the remembered founding id.
+    fn founded_again(self, known: ClusterId, found: Option<ClusterId>) -> Error {
+        let at = self.addresses;
+        if let Some(found) = found {
+            return Error::OtherCluster { at, known, found };
+        }
+        let forget =
+            self.file.map(|file| format!("; if a new one is meant, remove {}", file.display()));
+        let why = format!(
+            "no node at {at} reports the founding id {known}: they are still catching up, or belong to \
+             a new cluster with the same peers{}",
+            forget.unwrap_or_default()
+        );
+        ClientError::Unavailable { why }.into()
+    }
 }
 
-fn of_this_process() -> MutexGuard<'static, BTreeMap<String, ClusterId>> {
-    static FOUND: Mutex<BTreeMap<String, ClusterId>> = Mutex::new(BTreeMap::new());
+fn details_file(file: &Path) -> PathBuf {
+    let mut path = file.as_os_str().to_owned();
+    path.push(".details");
+    path.into()
+}
+
+fn of_this_process() -> MutexGuard<'static, BTreeMap<String, Record>> {
+    static FOUND: Mutex<BTreeMap<String, Record>> = Mutex::new(BTreeMap::new());
     FOUND.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Other processes read the old text or the new one, and never a part.
+/// Replaces a file atomically.
 fn replace(file: &Path, text: &str) -> io::Result<()> {
     let draft = file.with_file_name(format!(".{:x}", system::draw_incarnation()?.get()));
     file.parent().map_or(Ok(()), fs::create_dir_all)?;
@@ -120,27 +244,48 @@ mod tests {
 
     fn memory(addresses: &[&str], directory: &Path) -> Option<Memory> {
         let endpoints: Vec<_> =
-            addresses.iter().map(|it| Endpoint::Tcp((*it).to_owned())).collect();
+            addresses.iter().map(|address| Endpoint::Tcp((*address).to_owned())).collect();
         Memory::of(&endpoints, Some(directory))
+    }
+
+    fn record() -> Record {
+        Record {
+            cluster: ClusterId::new(7),
+            founding: Some(ClusterId::new(8)),
+            replaces: [5, 6].map(ClusterId::new).into(),
+            revision: 9,
+            nodes: ["a:1", "[::2]:1"].map(String::from).into(),
+        }
     }
 
     #[test]
     fn addresses_are_known_in_any_order_and_a_file_that_cannot_be_used_stops_nobody() {
-        let (dir, cluster) = (tempfile::tempdir().unwrap(), ClusterId::new(7));
+        let dir = tempfile::tempdir().unwrap();
         let of = |addresses: &[&str]| memory(addresses, dir.path()).unwrap();
         assert!(memory(&["localhost:1", "127.0.0.2:1", "[::1]:1"], dir.path()).is_none());
-        of(&["b:1", "A:1"]).keep(cluster);
-        assert_eq!(of(&["a:1", "b:1", "a:1"]).written(), Some(cluster));
+        of(&["b:1", "A:1"]).keep(record());
+        assert_eq!(of(&["a:1", "b:1", "a:1"]).read(), Some(record()));
         assert_eq!(of(&["a:1"]).recall(), None);
 
         let long = format!("{}:1", "n".repeat(300));
-        of(&[&long]).keep(cluster);
-        assert_eq!(of(&[&long]).written(), Some(cluster));
+        of(&[&long]).keep(record());
+        assert_eq!(of(&[&long]).read(), Some(record()));
 
         fs::write(dir.path().join("c:1"), b"\xff").unwrap();
         assert_eq!(of(&["c:1"]).recall(), None);
         let nowhere = || memory(&["d:1"], &dir.path().join("c:1")).unwrap();
-        nowhere().keep(cluster);
-        assert_eq!((nowhere().written(), nowhere().recall()), (None, Some(cluster)));
+        nowhere().keep(record());
+        assert_eq!((nowhere().read(), nowhere().recall()), (None, Some(record())));
+    }
+
+    #[test]
+    fn an_older_program_shares_the_file_with_the_cluster_id() {
+        let dir = tempfile::tempdir().unwrap();
+        let of = || memory(&["e:1"], dir.path()).unwrap();
+        of().keep(record());
+        let file = dir.path().join("e:1");
+        assert_eq!(fs::read_to_string(&file).unwrap(), "0000000000000007\n");
+        fs::write(&file, "000000000000000a\n").unwrap();
+        assert_eq!(of().read(), Some(Record::new(ClusterId::new(10), None, None)));
     }
 }

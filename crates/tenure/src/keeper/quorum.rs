@@ -95,9 +95,9 @@ impl QuorumLine {
     }
 
     fn on_answer(&mut self, number: u64, reply: Reply) -> Option<News> {
-        let awaited = self.line.awaits_renewal();
+        let awaited = self.line.awaits_quorum();
         let verdict = self.line.answered(number, reply, system::moment());
-        if awaited && !self.line.awaits_renewal() {
+        if awaited && !self.line.awaits_quorum() {
             self.client.set_late(false);
         }
         Some(match verdict? {
@@ -189,7 +189,7 @@ impl QuorumLine {
         self.line.renew(session, renewal, system::moment());
     }
 
-    /// Sends what is due, and asks for another way if a renewal is late.
+    /// Sends what is due, and looks for another node if a response is late.
     pub(super) fn tick(&mut self, now: Moment, leads: impl FnOnce() -> bool) {
         if self.line.is_late(now) {
             match leads() {

@@ -1,10 +1,16 @@
 //! Renewals, gathered into keepalives: one is under way at a time, and the next one takes along
 //! what came meanwhile.
 
+use std::collections::{BTreeMap, VecDeque};
+
 use core::time::Duration;
-use tenure_core::{Moment, SessionId};
+use tenure_core::{Moment, SessionId, ledger::MAX_SESSIONS};
 
 use crate::wire::{ClientFrame, Question};
+
+/// Maximum number of queued renewals of one session from one client. More than one, because the etcd
+/// port is a single client, and several of its callers may renew the same lease at once.
+pub(super) const MAX_PER_SESSION: usize = 64;
 
 /// One renewal that waits for a keepalive.
 #[derive(Debug)]
@@ -35,7 +41,9 @@ impl KeepAlive {
 pub(super) struct Renewals {
     /// A keepalive is sent at least this often.
     every: Duration,
-    gathering: Vec<Renewal>,
+    /// By client and session: the order of arrival and the request number, the oldest first.
+    gathering: BTreeMap<(u64, SessionId), VecDeque<(u64, u64)>>,
+    arrivals: u64,
     pub(super) under_way: Option<KeepAlive>,
     next: Moment,
     /// When the answer that is awaited is late (again).
@@ -46,17 +54,43 @@ pub(super) struct Renewals {
 
 impl Renewals {
     pub(super) fn new(every: Duration) -> Self {
-        let (next, late) = (Moment::default(), Moment::default());
-        Self { every, gathering: Vec::new(), under_way: None, next, late, waits_until: None }
+        Self {
+            every,
+            gathering: BTreeMap::new(),
+            arrivals: 0,
+            under_way: None,
+            next: Moment::default(),
+            late: Moment::default(),
+            waits_until: None,
+        }
     }
 
-    pub(super) fn add(&mut self, renewal: Renewal, late: Option<Moment>) {
-        self.gathering.push(renewal);
+    /// Queues a renewal. Returns the number of the client's request that was dropped for lack of room.
+    pub(super) fn add(&mut self, renewal: &Renewal, late: Option<Moment>) -> Option<u64> {
+        let key = (renewal.client, renewal.session);
+        if self.gathering.len() >= MAX_SESSIONS && !self.gathering.contains_key(&key) {
+            return Some(renewal.number);
+        }
         self.waits_until = self.waits_until.into_iter().chain(late).min();
+        let queued = self.gathering.entry(key).or_default();
+        let dropped = if queued.len() >= MAX_PER_SESSION { queued.pop_front() } else { None };
+        self.arrivals += 1;
+        queued.push_back((self.arrivals, renewal.number));
+        dropped.map(|(_, number)| number)
     }
 
     pub(super) fn forget(&mut self, client: u64) {
-        self.gathering.retain(|renewal| renewal.client != client);
+        self.gathering.retain(|(sender, _), _| *sender != client);
+    }
+
+    fn take_gathered(&mut self) -> Vec<Renewal> {
+        let mut by_arrival = BTreeMap::new();
+        for ((client, session), queued) in std::mem::take(&mut self.gathering) {
+            for (arrival, number) in queued {
+                by_arrival.insert(arrival, Renewal { client, number, session });
+            }
+        }
+        by_arrival.into_values().collect()
     }
 
     /// Whether something gathered, or the last keepalive is old, and none is under way.
@@ -68,7 +102,7 @@ impl Renewals {
     pub(super) fn send(&mut self, number: u64, now: Moment) -> ClientFrame {
         (self.next, self.late) = (now + self.every, now + self.every / 2);
         self.waits_until = None;
-        let renewals = std::mem::take(&mut self.gathering);
+        let renewals = self.take_gathered();
         self.under_way.insert(KeepAlive { number, sent: now, renewals }).frame()
     }
 
@@ -99,7 +133,8 @@ impl Renewals {
     /// Whether a session without a process waits for its renewal.
     pub(super) fn have_leases(&self) -> bool {
         let under_way = self.under_way.iter().flat_map(|keepalive| &keepalive.renewals);
-        self.gathering.iter().chain(under_way).any(|renewal| renewal.session.is_lease())
+        let gathered = self.gathering.keys().map(|(_, session)| *session);
+        gathered.chain(under_way.map(|renewal| renewal.session)).any(SessionId::is_lease)
     }
 
     /// Whether a short lease has waited for a voter for too long. Said once, until its next renewal.
@@ -116,8 +151,9 @@ impl Renewals {
         if self.under_way.is_some() { self.late } else { self.next }
     }
 
-    pub(super) fn into_open(self) -> impl Iterator<Item = Renewal> {
+    pub(super) fn into_open(mut self) -> impl Iterator<Item = Renewal> {
+        let gathered = self.take_gathered();
         let under_way = self.under_way.into_iter().flat_map(|keepalive| keepalive.renewals);
-        self.gathering.into_iter().chain(under_way)
+        gathered.into_iter().chain(under_way)
     }
 }

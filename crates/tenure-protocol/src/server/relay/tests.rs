@@ -2,6 +2,7 @@
 
 mod contests;
 mod prefixes;
+mod queue;
 
 use tenure_core::{
     CandidateId, Leader, RequestId, Revision, Sighting, Token, Value, View,

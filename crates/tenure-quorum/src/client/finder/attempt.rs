@@ -2,20 +2,15 @@
 
 use tokio::time::timeout;
 
-use super::survey::{Finding, look};
+use super::{
+    Target,
+    survey::{Finding, look},
+};
 use crate::{
     client::{Endpoint, line::Line},
-    transport::handshake::{DialError, Dialling, Target, dial},
+    transport::handshake::{self, DialError, Dialling, dial},
     wire::{ClientFrame, Hello, NodeFrame, Question, Reply},
 };
-
-/// Where a connection is made.
-#[derive(Debug, Clone)]
-pub(in crate::client) struct Origin {
-    pub(super) endpoint: Endpoint,
-    /// Which of the hosts behind the endpoint's name is dialled first.
-    pub(super) turn: usize,
-}
 
 /// What to ask, and whom.
 #[derive(Debug)]
@@ -23,10 +18,10 @@ pub(super) struct Attempt {
     /// Addresses that are asked for their cluster.
     pub(super) survey: Vec<Endpoint>,
     /// The address that is dialled, to be served there.
-    pub(super) target: Option<Origin>,
+    pub(super) target: Option<Target>,
     /// Whether a node serves meanwhile. Then the new one must show that it has a quorum: one that
     /// was just started, or is cut off from the others, is no better.
-    pub(super) is_served: bool,
+    pub(super) needs_quorum: bool,
     pub(super) hello: Hello,
     pub(super) how: Dialling,
 }
@@ -35,28 +30,28 @@ pub(super) struct Attempt {
 #[derive(Debug)]
 pub(super) struct Report {
     pub(super) findings: Vec<Finding>,
-    pub(super) dialled: Option<(Origin, Result<Line, DialError>)>,
+    pub(super) dialled: Option<(Target, Result<Line, DialError>)>,
 }
 
 impl Attempt {
     pub(super) async fn run(self) -> Report {
         let findings = look(&self.survey, &self.hello, &self.how).await;
         let dialled = match &self.target {
-            Some(origin) => Some((origin.clone(), self.connect(origin).await)),
+            Some(target) => Some((target.clone(), self.connect(target).await)),
             None => None,
         };
         Report { findings, dialled }
     }
 
-    async fn connect(&self, origin: &Origin) -> Result<Line, DialError> {
-        let target = match &origin.endpoint {
-            Endpoint::Tcp(address) => Target::Tcp(address),
-            Endpoint::Unix(path) => Target::Unix(path),
+    async fn connect(&self, target: &Target) -> Result<Line, DialError> {
+        let address = match &target.address {
+            Endpoint::Tcp(address) => handshake::Target::Tcp(address),
+            Endpoint::Unix(path) => handshake::Target::Unix(path),
         };
-        let connection = dial(target, &self.hello, &self.how.in_turn(origin.turn)).await?;
+        let connection = dial(address, &self.hello, &self.how.in_turn(target.rotation)).await?;
         let mut line = Line::over_socket(connection, &self.hello.host);
         let within = self.how.deadline;
-        if self.is_served && timeout(within, has_quorum(&mut line)).await != Ok(true) {
+        if self.needs_quorum && timeout(within, has_quorum(&mut line)).await != Ok(true) {
             return Err(DialError::Silent(within));
         }
         Ok(line)
@@ -69,6 +64,7 @@ async fn has_quorum(line: &mut Line) -> bool {
     }
     loop {
         match line.next().await {
+            Ok(NodeFrame::Answer { reply: Reply::Founding(id), .. }) => line.founding = Some(id),
             Ok(NodeFrame::Answer { reply, .. }) => return reply == Reply::Confirmed,
             Ok(_) => {}
             Err(_) => return false,

@@ -39,8 +39,8 @@ impl Failures {
         (!std::mem::replace(&mut self.has_warned, true)).then_some(warning)
     }
 
-    /// Why to give up, when all of so many addresses were tried and waiting would not help.
-    pub(super) fn hopeless(&self, addresses: usize) -> Option<ClientError> {
+    /// The reason to give up, if all `addresses` were tried and retrying would not help.
+    pub(super) fn fatal_error(&self, addresses: usize, is_relay: bool) -> Option<ClientError> {
         let is_final = |error: &DialError| {
             matches!(
                 error,
@@ -52,12 +52,20 @@ impl Failures {
                 ) | DialError::Protocol(_)
             ) || error.is_distrust()
         };
-        let certain = self.errors.values().any(DialError::is_about_this_end);
+        // One node's word is enough for these. Other addresses may be dead for good.
+        let is_conclusive = |error: &DialError| match error {
+            DialError::Rejected(Rejected::NotMember { .. }) => true,
+            DialError::Rejected(Rejected::Cluster { replaced, .. }) => is_relay && *replaced,
+            // The version of a cluster never goes back.
+            DialError::Rejected(Rejected::Protocol { ours, theirs }) => is_relay && theirs < ours,
+            error => error.is_about_this_end(),
+        };
+        let certain = self.errors.values().any(is_conclusive);
         if self.errors.len() < addresses || !(certain || self.errors.values().all(is_final)) {
             return None;
         }
         self.errors.iter().find_map(|(endpoint, error)| match error {
-            error if certain && !error.is_about_this_end() => None,
+            error if certain && !is_conclusive(error) => None,
             error if error.is_distrust() => {
                 let (endpoint, why) = (endpoint.to_string(), error.to_string());
                 Some(ClientError::Untrusted { endpoint, why })
@@ -102,11 +110,29 @@ mod tests {
             let mut failures = Failures::default();
             failures.add(endpoint(1), DialError::Closed);
             failures.add(endpoint(2), error());
-            assert_eq!(failures.hopeless(3), None, "another one may serve");
+            assert_eq!(failures.fatal_error(3, false), None, "another one may serve");
             failures.add(endpoint(3), DialError::Closed);
             let (endpoint, why) = (endpoint(2).to_string(), error().to_string());
             let expected = is_final.then_some(ClientError::Untrusted { endpoint, why });
-            assert_eq!(failures.hopeless(3), expected);
+            assert_eq!(failures.fatal_error(3, false), expected);
+        }
+    }
+
+    /// Regression: a removed relay retried for ever, because a removed voter never responded.
+    #[test]
+    fn one_voter_suffices_to_tell_a_relay_that_it_is_out() {
+        let [ours, theirs] = [2, 1].map(ClusterId::new);
+        for (why, is_fatal) in [
+            (Rejected::NotMember { id: tenure_core::NodeId::new(4).unwrap() }, true),
+            (Rejected::Cluster { ours, theirs, replaced: true }, true),
+            (Rejected::Protocol { ours: 5, theirs: 4 }, true),
+            (Rejected::Cluster { ours, theirs, replaced: false }, false),
+        ] {
+            let mut failures = Failures::default();
+            failures.add(endpoint(1), DialError::Closed);
+            failures.add(endpoint(2), DialError::Rejected(why.clone()));
+            let expected = ClientError::Rejected { endpoint: endpoint(2).to_string(), why };
+            assert_eq!(failures.fatal_error(2, true), is_fatal.then_some(expected));
         }
     }
 

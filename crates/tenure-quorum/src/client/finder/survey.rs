@@ -4,6 +4,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use tenure_core::ClusterId;
+use tenure_protocol::finder::Distance;
 use tokio::{
     task::JoinSet,
     time::{Instant, timeout, timeout_at},
@@ -12,7 +13,7 @@ use tokio::{
 use crate::{
     client::{Endpoint, elsewhere, is_loopback},
     transport::{
-        Distance,
+        distance,
         handshake::{DialError, Dialling, Target, dial, resolve},
         this_host,
     },
@@ -31,6 +32,28 @@ pub(super) struct Finding {
     pub(super) endpoint: Endpoint,
     pub(super) address: String,
     pub(super) answer: Result<(ClusterId, Distance), DialError>,
+    pub(super) founding: Option<ClusterId>,
+}
+
+/// Clusters that were founded with the same peers share their cluster id. Where that matters, this
+/// replaces the cluster id of a finding by its founding id, so that they count as different clusters.
+/// `wanted` is the id that the client asks for, and `pinned` the founding id that it has seen.
+pub(super) fn separate_foundings(
+    findings: &mut [Finding],
+    wanted: Option<ClusterId>,
+    pinned: Option<ClusterId>,
+) {
+    let ids = |finding: &Finding| Some((finding.answer.as_ref().ok()?.0, finding.founding?));
+    let seen: Vec<_> = findings.iter().filter_map(ids).chain(wanted.zip(pinned)).collect();
+    for finding in findings {
+        let (Ok((cluster, _)), Some(founding)) = (&mut finding.answer, finding.founding) else {
+            continue;
+        };
+        let has_twin = seen.iter().any(|(id, other)| id == cluster && *other != founding);
+        if wanted == Some(founding) || (has_twin && pinned != Some(founding)) {
+            *cluster = founding;
+        }
+    }
 }
 
 /// Asks all addresses at the same time which node is there. Ends soon after the first answer: a
@@ -42,17 +65,17 @@ pub(super) async fn look(endpoints: &[Endpoint], hello: &Hello, how: &Dialling) 
     let hello = Hello { cluster: None, host: elsewhere(), ..hello.clone() };
     let how = Dialling { local_proof: false, ..how.clone() };
     let places = places(endpoints, how.deadline).await;
-    let (begun, ours) = (Instant::now(), this_host());
+    let begun = Instant::now();
     let mut looking = JoinSet::new();
     for (number, (endpoint, address)) in places.iter().cloned().enumerate() {
-        let (hello, how, ours) = (hello.clone(), how.clone(), ours.clone());
+        let hello = hello.clone();
+        let how = how.clone();
         looking.spawn(async move {
             let target = match &endpoint {
                 Endpoint::Tcp(_) => Target::Tcp(&address),
                 Endpoint::Unix(path) => Target::Unix(path),
             };
-            let welcome = dial(target, &hello, &how).await.map(|dialled| dialled.welcome);
-            (number, welcome.map(|it| (it.cluster, Distance::between(&it.host, &ours))))
+            (number, dial(target, &hello, &how).await.map(|dialled| dialled.welcome))
         });
     }
     let mut answers: Vec<_> = places.iter().map(|_| None).collect();
@@ -70,9 +93,12 @@ pub(super) async fn look(endpoints: &[Endpoint], hello: &Hello, how: &Dialling) 
         answers[number] = Some(answer);
     }
     let waited = begun.elapsed();
+    let ours = this_host();
     let found = places.into_iter().zip(answers).map(|((endpoint, address), answer)| {
-        let answer = answer.unwrap_or(Err(DialError::Silent(waited)));
-        Finding { endpoint, address, answer }
+        let welcome = answer.unwrap_or(Err(DialError::Silent(waited)));
+        let founding = welcome.as_ref().ok().and_then(|welcome| welcome.founding);
+        let answer = welcome.map(|welcome| (welcome.cluster, distance(&welcome.host, &ours)));
+        Finding { endpoint, address, answer, founding }
     });
     found.collect()
 }
@@ -159,7 +185,7 @@ impl Census {
 
     /// Adds what was found. `ours` is the cluster that this client has found before.
     pub(super) fn add(&mut self, found: &[Finding], ours: Option<ClusterId>) -> Verdict {
-        for Finding { endpoint, address, answer } in found {
+        for Finding { endpoint, address, answer, .. } in found {
             let place = (endpoint.clone(), address.clone());
             let said = self.said.entry(place).or_default();
             // A node that has answered once is remembered while it is down.
@@ -238,7 +264,7 @@ mod tests {
             Some(cluster) => Ok((cluster, Distance::Elsewhere)),
             None => Err(DialError::Closed),
         };
-        Finding { endpoint: Endpoint::Tcp(address.clone()), address, answer }
+        Finding { endpoint: Endpoint::Tcp(address.clone()), address, answer, founding: None }
     }
 
     fn findings(clusters: &[Option<ClusterId>]) -> Vec<Finding> {
@@ -281,6 +307,26 @@ mod tests {
         assert_eq!(census.unheard(), [found(3, None).endpoint]);
         assert_eq!(census.add(&findings(&[None, None, Some(B)]), Some(A)), Verdict::One(A));
         assert!(census.unheard().is_empty());
+    }
+
+    #[test]
+    fn two_foundings_with_one_cluster_id_count_as_two_clusters() {
+        let [first, second] = [1, 2].map(ClusterId::new);
+        let verdict = |foundings: &[Option<ClusterId>], named| {
+            let with = |(host, founding): (u8, &_)| Finding {
+                founding: *founding,
+                ..found(host, Some(A))
+            };
+            let mut findings: Vec<_> = (1..).zip(foundings).map(with).collect();
+            separate_foundings(&mut findings, named, None);
+            census(named).add(&findings, named)
+        };
+        assert_eq!(verdict(&[Some(first), None], None), Verdict::One(A));
+        assert_eq!(verdict(&[Some(first), None], Some(first)), Verdict::One(first));
+        assert_eq!(verdict(&[Some(second), Some(first), Some(first)], None), Verdict::One(first));
+        assert!(matches!(verdict(&[Some(first), Some(second)], None), Verdict::Several(_)));
+        assert_eq!(verdict(&[Some(first), Some(second)], Some(second)), Verdict::One(second));
+        assert_eq!(verdict(&[Some(first), Some(second)], Some(A)), Verdict::Nobody);
     }
 
     #[test]

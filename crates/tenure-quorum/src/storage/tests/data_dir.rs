@@ -102,7 +102,7 @@ fn an_identity_is_never_guessed() {
     }
     fs::write(&file, r#"{"format": 99, "unheard": "of"}"#).unwrap();
     let error = DataDir::open(&path, None).unwrap_err().to_string();
-    assert!(error.contains("has format 99") && error.contains("reads up to 3"), "{error}");
+    assert!(error.contains("has format 99") && error.contains("reads up to 4"), "{error}");
 }
 
 #[test]

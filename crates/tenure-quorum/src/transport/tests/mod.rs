@@ -166,6 +166,7 @@ pub(crate) fn numbered(from: u64, to: u64, number: u64) -> PeerFrame {
         contact_ms: None,
         committed: None,
         founder: None,
+        checkpoint: None,
         body: PeerBody::Hello { directory: number },
     }
 }

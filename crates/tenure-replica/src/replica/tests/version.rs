@@ -95,7 +95,16 @@ fn a_node_that_comes_back_with_an_older_program_is_told_and_changes_nothing() {
 fn frame(from: u64, to: u64, body: PeerBody) -> Input {
     let (link, to) = (id(from), id(to));
     let (relayed, contact_ms, committed, founder) = (false, None, None, None);
-    let frame = PeerFrame { from: link, to, relayed, contact_ms, committed, founder, body };
+    let frame = PeerFrame {
+        from: link,
+        to,
+        relayed,
+        contact_ms,
+        committed,
+        founder,
+        checkpoint: None,
+        body,
+    };
     Input::Peer { link, frame }
 }
 

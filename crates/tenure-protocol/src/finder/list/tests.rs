@@ -2,34 +2,26 @@
 
 use super::*;
 
-fn endpoint(port: u16) -> Endpoint {
-    Endpoint::Tcp(format!("127.0.0.1:{port}"))
-}
-
-fn addresses(ports: &[u16]) -> Vec<String> {
-    ports.iter().map(|port| endpoint(*port).to_string()).collect()
-}
-
-fn list(seeker: Seeker, given: &[u16], voters: &[u16]) -> List {
-    let mut list = List::new(seeker, given.iter().copied().map(endpoint).collect(), None);
-    list.learn(addresses(voters));
+fn list(kind: ClientKind, given: &[u16], voters: &[u16]) -> List<u16> {
+    let mut list = List::new(kind, given.to_vec(), None);
+    list.learn(voters.to_vec());
     list
 }
 
-/// The ports of the next attempts.
-fn tries<const N: usize>(list: &mut List) -> [u16; N] {
+/// The addresses of the next attempts.
+fn tries<const N: usize>(list: &mut List<u16>) -> [u16; N] {
     [(); N].map(|()| {
-        let next = list.choose().unwrap();
-        list.note_attempt(next).endpoint.to_string().rsplit(':').next().unwrap().parse().unwrap()
+        let next = list.choose(false).unwrap();
+        list.note_attempt(next).address
     })
 }
 
-fn serve(list: &mut List, port: u16, distance: Distance) {
-    list.note_attempt(endpoint(port));
-    list.note_served(endpoint(port), distance);
+fn serve(list: &mut List<u16>, port: u16, distance: Distance) {
+    list.note_attempt(port);
+    list.note_served(port, distance);
 }
 
-fn lose(list: &mut List) {
+fn lose(list: &mut List<u16>) {
     list.note_lost();
     list.begin_round();
 }
@@ -38,9 +30,9 @@ fn lose(list: &mut List) {
 /// three seconds.
 #[test]
 fn a_lost_node_is_tried_last_also_when_other_addresses_were_learned_since() {
-    let mut list = list(Seeker::Client, &[1], &[1, 2]);
+    let mut list = list(ClientKind::Client, &[1], &[1, 2]);
     serve(&mut list, 2, Distance::Here);
-    list.learn(addresses(&[3, 4, 2]));
+    list.learn(vec![3, 4, 2]);
     lose(&mut list);
     assert_eq!(tries(&mut list), [1, 3, 4, 2]);
 }
@@ -50,7 +42,7 @@ fn a_lost_node_is_tried_last_also_when_other_addresses_were_learned_since() {
 #[test]
 fn a_lost_node_is_tried_last_however_many_others_were_tried_while_it_served() {
     for tried in 0..7 {
-        let mut list = list(Seeker::Client, &[1], &[1, 2, 3]);
+        let mut list = list(ClientKind::Client, &[1], &[1, 2, 3]);
         serve(&mut list, 1, Distance::Here);
         (0..tried).for_each(|_| _ = tries::<1>(&mut list));
         lose(&mut list);
@@ -61,9 +53,9 @@ fn a_lost_node_is_tried_last_however_many_others_were_tried_while_it_served() {
 
 #[test]
 fn the_nearest_node_comes_first_and_one_that_has_not_answered_last() {
-    let mut list = list(Seeker::Client, &[1, 2, 3, 4], &[]);
+    let mut list = list(ClientKind::Client, &[1, 2, 3, 4], &[]);
     for (port, distance) in [(2, Distance::Elsewhere), (3, Distance::Here), (4, Distance::Beside)] {
-        list.note_distance(endpoint(port), distance);
+        list.note_distance(port, distance);
     }
     assert_eq!(tries(&mut list), [3, 4, 2, 1, 3]);
 }
@@ -72,14 +64,14 @@ fn the_nearest_node_comes_first_and_one_that_has_not_answered_last() {
 /// which had been given to them as contacts and do not serve nodes.
 #[test]
 fn a_relay_asks_one_contact_after_each_round_of_the_voters() {
-    for (seeker, served, expected) in [
-        (Seeker::Relay, 2, [1, 3, 2, 7, 1, 3, 2, 8, 1]),
+    for (kind, served, expected) in [
+        (ClientKind::Relay, 2, [1, 3, 2, 7, 1, 3, 2, 8, 1]),
         // A contact that has served leads somewhere, and what the voters say may not.
-        (Seeker::Relay, 8, [7, 9, 8, 1, 7, 9, 8, 2, 7]),
-        (Seeker::Client, 2, [7, 1, 8, 9, 3, 2, 7, 1, 8]),
+        (ClientKind::Relay, 8, [7, 9, 8, 1, 7, 9, 8, 2, 7]),
+        (ClientKind::Client, 2, [7, 1, 8, 9, 3, 2, 7, 1, 8]),
     ] {
         // Whoever takes a dead node's place may have its address, too.
-        let mut list = list(seeker, &[7, 1, 8, 9, 7], &[1, 2, 2, 3]);
+        let mut list = list(kind, &[7, 1, 8, 9, 7], &[1, 2, 2, 3]);
         serve(&mut list, served, Distance::Here);
         lose(&mut list);
         assert_eq!(tries(&mut list), expected);
@@ -90,11 +82,11 @@ fn a_relay_asks_one_contact_after_each_round_of_the_voters() {
 /// time.
 #[test]
 fn each_attempt_at_a_name_begins_with_another_host() {
-    let mut list = list(Seeker::Relay, &[7, 8], &[1, 2, 3]);
+    let mut list = list(ClientKind::Relay, &[7, 8], &[1, 2, 3]);
     let turns = (0..32).filter_map(|_| {
-        let next = list.choose().unwrap();
-        let origin = list.note_attempt(next);
-        (origin.endpoint == endpoint(7)).then_some(origin.turn)
+        let next = list.choose(false).unwrap();
+        let target = list.note_attempt(next);
+        (target.address == 7).then_some(target.rotation)
     });
     assert_eq!(turns.collect::<Vec<_>>(), [0, 1, 2, 3]);
 }
@@ -103,8 +95,8 @@ fn each_attempt_at_a_name_begins_with_another_host() {
 /// relays, and the last one nobody.
 #[test]
 fn a_relay_goes_back_to_its_own_voter_and_a_client_to_a_nearer_node() {
-    let mut relay = list(Seeker::Relay, &[7], &[1, 2]);
-    let mut client = list(Seeker::Client, &[7], &[1, 2]);
+    let mut relay = list(ClientKind::Relay, &[7], &[1, 2]);
+    let mut client = list(ClientKind::Client, &[7], &[1, 2]);
     for (port, distance, for_relay, for_client) in [
         (1, Distance::Elsewhere, None, None),
         (2, Distance::Here, Some(1), None),
@@ -112,49 +104,59 @@ fn a_relay_goes_back_to_its_own_voter_and_a_client_to_a_nearer_node() {
     ] {
         for (list, expected) in [(&mut relay, for_relay), (&mut client, for_client)] {
             serve(list, port, distance);
-            assert_eq!(list.better(distance), expected.map(endpoint), "at {port}");
+            assert_eq!(list.better(distance), expected, "at {port}");
         }
     }
 }
 
 #[test]
 fn a_mirror_learns_of_no_other_node() {
-    assert_eq!(tries(&mut list(Seeker::Mirror, &[1], &[2, 3])), [1, 1]);
+    assert_eq!(tries(&mut list(ClientKind::Mirror, &[1], &[2, 3])), [1, 1]);
 }
 
 /// Regression: all nodes had been replaced one after the other, and the last one that a client knew
 /// went, too.
 #[test]
 fn a_client_tries_the_addresses_that_it_once_knew_and_keeps_few_of_them() {
-    let mut list = list(Seeker::Client, &[1], &[]);
+    let mut list = list(ClientKind::Client, &[1], &[]);
     for ports in [[2, 3], [3, 4], [5, 6]] {
-        list.learn(addresses(&ports));
+        list.learn(ports.to_vec());
     }
     assert_eq!(tries(&mut list), [1, 5, 6, 3, 1, 5, 6, 4, 1, 5, 6, 2]);
     for port in 10..200 {
-        list.learn(addresses(&[port]));
+        list.learn(vec![port]);
         tries::<3>(&mut list);
     }
-    assert_eq!(list.len(), 2 + FORMER);
+    assert_eq!(list.len(), 2 + MAX_FORMER);
     assert!(list.histories.len() <= list.len());
 }
 
 #[test]
 fn clients_that_lose_one_node_together_spread_over_all_others() {
-    let all: Vec<_> = (1..=5).map(endpoint).collect();
-    let mut second = BTreeMap::<Endpoint, u32>::new();
+    let all: Vec<u16> = (1..=5).collect();
+    let mut second = BTreeMap::<u16, u32>::new();
     for preference in 0..1000 {
         let mine = ordered(all.clone(), Some(preference));
         if mine[0] == all[0] {
-            *second.entry(mine[1].clone()).or_default() += 1;
+            *second.entry(mine[1]).or_default() += 1;
         }
     }
     assert_eq!(second.len(), 4);
     assert!(second.values().all(|count| (30..=75).contains(count)), "{second:?}");
-    let here = Endpoint::Tcp(String::from("localhost:7001"));
-    let there = |host| Endpoint::Tcp(format!("10.0.0.{host}:7001"));
     for preference in 0..100 {
-        let mine = vec![there(1), there(2), here.clone(), there(3)];
-        assert_eq!(ordered(mine, Some(preference))[0], here);
+        assert!(ordered(vec![1_u16, 2, 0, 3], Some(preference))[0].is_local());
+    }
+}
+
+#[test]
+fn a_voter_without_a_quorum_is_skipped_but_not_a_name_that_may_lead_to_others() {
+    for (served, is_skipped) in [(1, true), (7, false)] {
+        let mut list = list(ClientKind::Client, &[7], &[1, 2]);
+        serve(&mut list, served, Distance::Here);
+        let tried = [(); 6].map(|()| {
+            let next = list.choose(true).unwrap();
+            list.note_attempt(next).address
+        });
+        assert_eq!(tried.contains(&served), !is_skipped, "{tried:?}");
     }
 }

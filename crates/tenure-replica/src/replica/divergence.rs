@@ -1,0 +1,105 @@
+//! Detects that this node has applied a different log than the quorum leader.
+//!
+//! Raft rules that out as long as disks keep what they have confirmed. A node whose disk was reverted
+//! to a snapshot can vote twice in one term, and the log forks. Nothing can save the entries of the
+//! losing branch, but a node that has applied them must not go on serving. It stops when:
+//!
+//! - its checksum of the applied entries differs from the leader's at the same index;
+//! - a committed entry has a different term at the leader ([`crate::raft::StepError::Diverged`]);
+//! - the leader reports that its log ends before what this node has committed.
+//!
+//! Each check compares only committed entries, so no delay or reordering can trigger it.
+
+use tenure_core::{NodeId, ledger::Ledger};
+
+use super::{Output, Replica};
+use crate::{Checkpoint, Entry};
+
+#[derive(Debug)]
+pub(super) struct Divergence {
+    /// Index of the last entry that the ledger's checksum covers.
+    applied: u64,
+    /// A checkpoint of the leader that this node has not reached yet.
+    pending: Option<Checkpoint>,
+    state: State,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum State {
+    Consistent,
+    /// With the reason, until the shell has been told to stop.
+    Diverged(Option<String>),
+}
+
+impl Divergence {
+    pub(super) fn new(applied: u64) -> Self {
+        Self { applied, pending: None, state: State::Consistent }
+    }
+
+    pub(super) fn is_detected(&self) -> bool {
+        self.state != State::Consistent
+    }
+
+    /// The only output of a diverged replica.
+    pub(super) fn take_stop(&mut self) -> Option<Output> {
+        let State::Diverged(why) = &mut self.state else { return None };
+        why.take().map(|why| Output::Stop { why, outside: true })
+    }
+}
+
+/// Adds an entry that was just applied to the ledger's checksum.
+pub(crate) fn record_entry(ledger: &mut Ledger, entry: &Entry) {
+    let revision = ledger.revision().get();
+    ledger.record_entry(|checksum| {
+        let mut hasher = crc32fast::Hasher::new_with_initial(checksum);
+        for number in [entry.index, entry.term, revision] {
+            hasher.update(&number.to_le_bytes());
+        }
+        hasher.update(&entry.data);
+        hasher.finalize()
+    });
+}
+
+impl Replica {
+    pub(super) fn checkpoint(&self) -> Option<Checkpoint> {
+        let checksum = self.ledger.lineage()?.checksum;
+        Some(Checkpoint { index: self.divergence.applied, checksum })
+    }
+
+    /// The leader has sent its checkpoint. An earlier one that is still ahead is kept: under load
+    /// this node would never catch up with the latest.
+    pub(super) fn on_checkpoint(&mut self, checkpoint: Checkpoint) {
+        self.divergence.pending.get_or_insert(checkpoint);
+        self.verify(self.divergence.applied);
+    }
+
+    /// The ledger now reflects the log up to this index.
+    pub(super) fn verify(&mut self, applied: u64) {
+        self.divergence.applied = applied;
+        let reached = self.divergence.pending.take_if(|pending| pending.index <= applied);
+        if reached.is_some_and(|leaders| leaders.index == applied) && reached != self.checkpoint() {
+            self.diverged(applied);
+        }
+    }
+
+    pub(super) fn on_diverged(&mut self, from: NodeId) {
+        if self.leader() == Some(from) {
+            self.diverged(self.consensus.committed());
+        }
+    }
+
+    pub(super) fn diverged(&mut self, index: u64) {
+        if self.divergence.is_detected() {
+            return;
+        }
+        let name = self.name_of(self.config.id);
+        let why = format!(
+            "the log of {name} has diverged from the quorum leader's at or before index {index}, as \
+             happens when any node's data directory is put back from a snapshot or a copy. Start \
+             {name} with an empty data directory and `tenure node --join`; if most nodes stop like \
+             this, run `tenure cluster recover` on one of them"
+        );
+        self.divergence.state = State::Diverged(Some(why));
+        self.to_apply.clear();
+    }
+}
