@@ -18,16 +18,24 @@ pub(crate) struct Silence {
     since: Moment,
     /// The latest such moment of all that voted for it, with the term in which they did.
     voters: Option<(u64, Moment)>,
+    /// Whether `since` is a contact with a quorum leader, and not just this node's start.
+    had_contact: bool,
 }
 
 impl Silence {
     pub(crate) fn new(start: Moment) -> Self {
-        Self { since: start, voters: None }
+        Self { since: start, voters: None, had_contact: false }
     }
 
     /// A quorum leader is heard, or was this node until now.
     pub(crate) fn ends(&mut self, now: Moment) {
         self.since = now;
+        self.had_contact = true;
+    }
+
+    /// The time since the last contact with a quorum leader. None if there was none since the start.
+    pub(crate) fn since_contact(&self, now: Moment) -> Option<Duration> {
+        self.had_contact.then(|| self.length(now))
     }
 
     /// What this node says with its vote.

@@ -5,8 +5,11 @@ use std::{collections::BTreeMap, time::Duration};
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
-use tenure_core::{ElectionName, Leader, Sighting, View, WallTime};
-use tenure_quorum::wire::{ClusterView, ElectionDetail, MemberView};
+use tenure_core::{
+    ElectionName, Leader, Sighting, View, WallTime,
+    ledger::{Event, EventKind},
+};
+use tenure_quorum::wire::{ClusterView, ElectionDetail, MemberView, Push};
 
 /// The keys of two objects.
 pub fn with(mut one: Value, other: Value) -> Value {
@@ -45,6 +48,30 @@ pub fn view(view: &View) -> &'static str {
         View::Led(_) => "led",
         View::Vacant => "vacant",
         View::Unknown => "unknown",
+    }
+}
+
+/// Who leads after the `nth` event of a push. A push may hold several changes of leader, and its
+/// own sighting is the state after the last. Tokens never fall from one event to the next.
+///
+/// `before` is the view before the push. Without it, earlier events show the first change's result.
+pub fn view_after(push: &Push, nth: usize, before: Option<&View>) -> View {
+    let is_change =
+        |event: &&Event| matches!(event.kind, EventKind::Elected { .. } | EventKind::Ended { .. });
+    let (past, future) = push.events.split_at(nth + 1);
+    let mut later = future.iter().filter(is_change);
+    let change = match (past.iter().rfind(is_change), before) {
+        (None, Some(before)) if *before != View::Unknown && later.clone().next().is_some() => {
+            return before.clone();
+        }
+        (change, _) => change.or_else(|| later.next()),
+    };
+    let Some((change, next)) = change.zip(later.next()) else { return push.sighting.view.clone() };
+    match (&change.kind, &next.kind) {
+        (EventKind::Elected { leader, .. }, _) => View::Led(leader.clone()),
+        // A successor that was ready is elected in the same step.
+        (_, EventKind::Elected { leader, .. }) if next.at == change.at => View::Led(leader.clone()),
+        _ => View::Vacant,
     }
 }
 
@@ -91,10 +118,38 @@ pub fn succession(detail: &ElectionDetail) -> Value {
     })
 }
 
+/// A tenure that ends this soon after an outage did not survive it.
+const OUTAGE_GRACE: Duration = Duration::from_secs(30);
+
+/// For each past tenure: until when it is known to have led, and for how long after that no node
+/// witnessed anything. The quorum ends a tenure later, once its lease has certainly expired.
+pub fn witnessed(detail: &ElectionDetail) -> impl Iterator<Item = (WallTime, Option<Duration>)> {
+    let current = detail.line.sighting.view.leader().map(|leader| (leader.since, detail.gap));
+    let successors = detail.history.iter().skip(1).map(|next| (next.started, next.gap));
+    let successors = successors.chain(current).map(Some).chain(std::iter::repeat(None));
+    detail.history.iter().zip(successors).map(|(past, successor)| {
+        let last_alive = match successor {
+            Some((started, Some(gap))) => started.before(gap),
+            _ => past.ended,
+        };
+        let last_alive = last_alive.clamp(past.started, past.ended.max(past.started));
+        let outage = detail.outages.iter().find(|outage| {
+            past.started < outage.until
+                && outage.until <= past.ended
+                && last_alive.since(outage.until) <= OUTAGE_GRACE
+        });
+        let Some(outage) = outage else { return (last_alive, None) };
+        let until = outage.since.clamp(past.started, last_alive);
+        (until, Some(last_alive.max(outage.until).since(until)))
+    })
+}
+
 /// The tenures that are over, the latest last.
 pub fn history(detail: &ElectionDetail) -> impl Iterator<Item = Value> {
-    detail.history.iter().map(|past| {
+    detail.history.iter().zip(witnessed(detail)).map(|(past, (until, unknown))| {
         json!({
+            "led_until": rfc3339(until),
+            "unknown_ms": unknown.map(millis),
             "id": past.candidate,
             "token": past.token,
             "started": rfc3339(past.started),
@@ -126,6 +181,7 @@ pub fn cluster(view: &ClusterView, more: impl Fn(&MemberView) -> Value) -> Value
     });
     json!({
         "cluster": view.cluster.to_string(),
+        "founding": view.founding.map(|id| id.to_string()),
         "node": view.node,
         "pid": view.pid,
         "software": view.software,

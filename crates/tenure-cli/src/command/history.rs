@@ -3,7 +3,6 @@
 mod timing;
 
 use clap::Args;
-use serde_json::json;
 use tenure_command::{
     ask::Asker,
     error::{Exit, Outcome},
@@ -23,9 +22,9 @@ use super::held;
 
 /// List an election's former leaders, and why each one ended
 ///
-/// A leader that fell silent counts until its last sign of life. After an outage of the quorum it
-/// counts until the quorum came back, and its successor leads one lease later. `idle` marks time in
-/// which no candidate was ready to lead; that is no failover.
+/// A leader that fell silent counts until its last sign of life. `unknown` marks time that no node
+/// witnessed, because the quorum was lost or all nodes were down. `idle` marks time in which no
+/// candidate was ready to lead; that is no failover.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
@@ -75,37 +74,23 @@ pub(crate) async fn run(args: &HistoryArgs, global: &Global, output: Output) -> 
     Ok(Exit::Yes)
 }
 
-/// Until when each of the past tenures was certainly alive: from then on the gap before the next
-/// one counts. The quorum ends a tenure later, when nobody can believe in it any more.
-fn led_until(detail: &ElectionDetail) -> impl Iterator<Item = WallTime> {
-    let present = detail.line.sighting.view.leader().map(|leader| (leader.since, detail.gap));
-    let later = detail.history.iter().skip(1).map(|next| (next.started, next.gap)).chain(present);
-    let later = later.map(Some).chain(std::iter::repeat(None));
-    detail.history.iter().zip(later).map(|(past, next)| {
-        let Some((started, Some(gap))) = next else { return past.ended };
-        let gap = u64::try_from(gap.as_micros()).unwrap_or(u64::MAX);
-        let until = WallTime::from_micros(started.as_micros().saturating_sub(gap));
-        until.clamp(past.started, past.ended.max(past.started))
-    })
-}
-
 /// Past tenures for machines, the latest last.
 pub(super) fn machines(detail: &ElectionDetail) -> Vec<serde_json::Value> {
-    let until = led_until(detail).map(|until| json!({ "led_until": time::rfc3339(until) }));
-    json::history(detail).zip(until).map(|(past, until)| json::with(past, until)).collect()
+    json::history(detail).collect()
 }
 
 fn table(detail: &ElectionDetail, now: WallTime, paint: Paint) -> String {
-    let past: Vec<_> = detail.history.iter().zip(led_until(detail)).collect();
+    let past: Vec<_> = detail.history.iter().zip(tenure_serve::json::witnessed(detail)).collect();
     let rows: Vec<_> = past
         .into_iter()
         .rev()
-        .map(|(past, until)| {
+        .map(|(past, (until, unknown))| {
+            let unknown = unknown.map(|length| format!(", then {} unknown", time::span(length)));
             vec![
                 past.token.to_string(),
                 past.candidate.to_string(),
                 time::clock(past.started, now),
-                time::span(until.since(past.started)),
+                time::span(until.since(past.started)) + &unknown.unwrap_or_default(),
                 match detail.idle_before(past.token).filter(|idle| !idle.is_zero()) {
                     Some(idle) => format!("idle {}", time::span(idle)),
                     None => past.gap.map_or_else(|| String::from("-"), time::span),
@@ -123,7 +108,7 @@ mod tests {
     use std::time::Duration;
     use tenure_core::{
         CandidateId, Revision, Sighting, Token, View,
-        ledger::{EndReason, PastTenure},
+        ledger::{EndReason, Outage, PastTenure},
     };
     use tenure_quorum::wire::ElectionLine;
 
@@ -168,6 +153,7 @@ mod tests {
             slot: None,
             history,
             traces: Vec::new(),
+            outages: Vec::new(),
         };
         let now = WallTime::from_micros(60_000_000);
         insta::assert_snapshot!(table(&detail, now, Paint::default()), @r"
@@ -177,5 +163,11 @@ mod tests {
         41     a       00:00:10Z  3 s  -           expired
         ");
         assert_eq!(machines(&detail)[0]["led_until"], "1970-01-01T00:00:13.000Z");
+
+        let second = |count: u64| WallTime::from_micros(count * 1_000_000);
+        let outages = vec![Outage { since: second(11), until: second(14) }];
+        let table = table(&ElectionDetail { outages, ..detail }, now, Paint::default());
+        assert_eq!(table.matches("unknown").count(), 1, "{table}");
+        assert!(table.contains("00:00:10Z  1 s, then 3 s unknown"), "{table}");
     }
 }

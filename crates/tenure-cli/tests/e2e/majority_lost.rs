@@ -80,6 +80,8 @@ fn nothing_acknowledged_is_lost_when_all_nodes_die() {
     assert_eq!(after.len(), 4, "{after:?}");
     assert_eq!(after[3]["id"], leader.id.as_str());
     assert_eq!(after[3]["token"], leader.token);
+    // No node witnessed the outage, so it must not count as led.
+    assert!(after[3]["unknown_ms"].as_u64() > Some(0), "{after:?}");
 
     let from = cluster.journal.mark();
     cluster.tenure(&format!("resume {DEMO}")).ok();

@@ -239,6 +239,8 @@ pub enum Command {
         /// The report.
         report: WorkReport,
     },
+    /// A new quorum leader records that no node witnessed this time.
+    RecordOutage(super::Outage),
 }
 
 impl Command {
@@ -267,6 +269,7 @@ impl Command {
             | Self::Forget { .. }
             | Self::Take { .. }
             | Self::Report { .. }
+            | Self::RecordOutage(_)
             | Self::Member(_)
             | Self::Transact(_)
             | Self::LimitRecords(_) => None,
@@ -279,6 +282,7 @@ impl Command {
         matches!(
             self,
             Self::FinishEviction { .. }
+                | Self::RecordOutage(_)
                 | Self::Member(_)
                 | Self::CloseSession {
                     reason: SessionEnd::Expired { .. } | SessionEnd::Died { .. },

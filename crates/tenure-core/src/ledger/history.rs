@@ -57,6 +57,16 @@ pub struct PastTenure {
     pub gap: Option<Duration>,
 }
 
+/// A time in which the cluster may have had no quorum, so that nobody witnessed who led.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outage {
+    /// The last time at which a quorum is known to have worked. After a restart of all nodes that
+    /// is the time of the last log entry, because renewals are not written.
+    pub since: WallTime,
+    /// When the next quorum leader took over.
+    pub until: WallTime,
+}
+
 /// The past tenures of one election, oldest first. They are most of a large ledger.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct History(Option<CopyOnWrite<Vec<PastTenure>>>);

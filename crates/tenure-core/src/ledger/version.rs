@@ -51,7 +51,7 @@ impl Command {
         match self {
             Self::Member(MemberChange::Raise { version, .. }) => *version,
             Self::Transact(_) | Self::LimitRecords(_) => 2,
-            Self::Report { .. } => Versions::WORK_REPORTS,
+            Self::Report { .. } | Self::RecordOutage(_) => Versions::WORK_REPORTS,
             // A lease's leadership is a record, and its number may be taken again: an older program
             // knows neither.
             Self::OpenSession { session, .. } if session.is_lease() => 2,

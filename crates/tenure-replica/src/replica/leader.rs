@@ -1,10 +1,13 @@
 //! What only the quorum leader does: propose, keep the clocks, answer for the quorum.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    time::Duration,
+};
 
 use tenure_core::{
     Moment, NodeId, RequestId, WallTime,
-    ledger::{Command, Location, MemberChange, Outcome, Refusal, Role},
+    ledger::{Command, Location, MemberChange, Outage, Outcome, Refusal, Role},
 };
 
 use super::{Now, Replica, endings::Endings, version::Spoken, voters::Voting};
@@ -46,6 +49,8 @@ pub(super) struct Leading {
     uncommitted: PendingWishes,
     pub(super) voting: Voting,
     pub(super) spoken: Spoken,
+    /// The outage that this term has ended, until it is proposed.
+    pub(super) outage: Option<Outage>,
 }
 
 /// Wishes that this quorum leader has put into the log, until they are committed there.
@@ -88,12 +93,20 @@ impl Leading {
 /// A lease of fewer heartbeats than this is renewed at once: renewals come every quarter of it,
 /// and two of them would otherwise wait for one heartbeat.
 const SHORT_LEASE: u32 = 8;
+/// A shorter time without a quorum leader is an ordinary election, not an outage.
+const MIN_OUTAGE: Duration = Duration::from_secs(5);
 
 impl Replica {
     pub(super) fn start_leading(&mut self, now: Now) {
         self.adaptive_timeout.begins_to_lead();
         let silent = self.silence.before(self.standing.term, now.moment);
+        let outage = match self.silence.since_contact(now.moment) {
+            Some(length) if length < MIN_OUTAGE => None,
+            Some(length) => Some(Outage { since: now.wall.before(length), until: now.wall }),
+            None => Some(Outage { since: WallTime::default(), until: now.wall }),
+        };
         self.leading = Some(Leading {
+            outage,
             clocks: Clocks::start(self.config.drift, &self.ledger, silent, now.moment),
             endings: Endings::default(),
             up_to_date: false,
@@ -126,8 +139,19 @@ impl Replica {
         for command in others {
             self.propose_or_retry(command, now);
         }
+        self.record_outage(now);
         self.run_rounds(now);
         self.change_members(now);
+    }
+
+    /// Records the outage for the history. This is best effort: no decision depends on it.
+    fn record_outage(&mut self, now: Now) {
+        let leading = self.leading.as_mut().filter(|leading| leading.up_to_date);
+        let Some(outage) = leading.and_then(|leading| leading.outage.take()) else { return };
+        let command = Command::RecordOutage(outage);
+        if command.needs() <= self.ledger.version() && self.ledger.sessions().next().is_some() {
+            self.propose(None, now.wall, command);
+        }
     }
 
     fn ends_a_tenure(&self, command: &Command) -> bool {

@@ -217,6 +217,7 @@ mod tests {
             slot: None,
             history: vec![past],
             traces: vec![trace],
+            outages: Vec::new(),
         };
         (NodeName::new(node).unwrap(), detail)
     }

@@ -171,6 +171,7 @@ impl Registrar {
             | Command::Pause { .. }
             | Command::Resume { .. }
             | Command::Forget { .. }
+            | Command::RecordOutage(_)
             | Command::Member(_)
             | Command::Transact(_)
             | Command::LimitRecords(_) => {

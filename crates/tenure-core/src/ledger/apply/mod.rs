@@ -76,6 +76,13 @@ impl<'a> Step<'a> {
             }
             Command::Take { election, token, slot } => self.take(&election, token, slot),
             Command::Report { election, token, report } => self.report(&election, token, report),
+            Command::RecordOutage(outage) => {
+                if self.ledger.outages.len() >= super::HISTORY_LENGTH {
+                    self.ledger.outages.remove(0);
+                }
+                self.ledger.outages.push(outage);
+                Ok(Outcome::Done)
+            }
             Command::Member(change) => {
                 let (outcome, event) = self.ledger.members.apply(change);
                 if let Some(kind) = event {

@@ -220,6 +220,7 @@ impl<'a> Reads<'a> {
             slot: election.slot().map(|(slot, token)| (slot.clone(), token)),
             history: election.history().cloned().collect(),
             traces: Vec::new(),
+            outages: self.ledger().outages().to_vec(),
         })
     }
 }
