@@ -4,8 +4,7 @@
 groups:
   - name: tenure-elections
     rules:
-      # Seats are free when fewer processes share partitions than before. A job has no leader between its runs, either:
-      # give it --once-per or --at-most-every, or add its election to the pattern.
+      # Seats are free when fewer processes share partitions than before. Jobs and locks have no such series between runs.
       - alert: ElectionLeaderless
         expr: max by (job, election) (tenure_election_has_leader{election!~".*/seat/[0-9]+"}) == 0
         for: 30s
@@ -29,10 +28,11 @@ groups:
           description: "A node reports 500 elections at most, so the others raise no alert. Name those that matter in the scrape job, under params.election."
       - alert: ElectionFlapping
         # An upgrade is over before `for` is. "(others)" counts many elections together, and says nothing of one.
-        # The last line leaves jobs out: nodes do not report whether a job that is done has a leader.
+        # The last two lines leave out jobs and locks, both while they are free and while they are in use.
         expr: >-
           round(sum by (job, election) (max by (job, election, reason) (increase(tenure_leader_changes_total{election!="(others)"}[15m])))) > 3
           and on (job, election) max by (job, election) (tenure_election_has_leader)
+          unless on (job, election) tenure_election_intermittent
         for: 20m
         labels: {severity: warning}
         annotations:
@@ -62,6 +62,41 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot ask who leads"
           description: "This process stops its work when its lease ends. See whether the store runs: tenure doctor --url URL"
+
+  - name: tenure-work
+    rules:
+      - alert: JobFailed
+        # While --attempts runs the slot again, the job has not failed yet.
+        expr: >-
+          max by (job, election, result) (tenure_job_last_result{result=~"failed|timed_out|lost"})
+          unless on (job, election) (tenure_job_attempt > 1 and tenure_job_running_seconds)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The last run of {{ $labels.election }} did not succeed: {{ $labels.result }}"
+          description: "See where and when it ran, and read its log there: tenure jobs {{ $labels.election }}"
+      - alert: JobOverdue
+        expr: time() - max by (job, election) (tenure_job_overdue_timestamp_seconds) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.election }} is overdue by {{ $value | humanizeDuration }}"
+          description: "No run has succeeded within --expect-every. See whether one hangs, or none was started: tenure jobs {{ $labels.election }}"
+      - alert: ServiceRestarting
+        # One crash counts for a minute, so it raises nothing. The range bridges the hand-overs of a crash loop.
+        expr: max by (job, election) (max_over_time(tenure_service_restarting[1m])) == 1
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "The command of {{ $labels.election }} keeps exiting"
+          description: "No instance keeps this service running. See its last exit status and its leader, and read the log there: tenure status {{ $labels.election }}"
+      - alert: JobsNotWatched
+        expr: max by (job) (tenure_jobs_left_out or tenure_job_last_result{result="unreadable"}) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} leaves jobs out of its metrics"
+          description: "A run record is unreadable, or there are more than 1000 jobs. Forget old ones, or name those that matter in the scrape job, under params.election. See which: tenure jobs"
 
   - name: tenure-quorum
     rules:

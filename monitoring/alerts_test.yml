@@ -337,3 +337,79 @@ tests:
             exp_annotations:
               summary: The certificate of client web ends in 1d 0h 0m 0s
               description: "Every service that uses it then stops. Issue another certificate, and copy it to their hosts: tenure certs issue --renew --client web"
+
+  - name: a failed job alerts, unless another attempt at its slot is running
+    interval: 5s
+    input_series:
+      - series: 'tenure_job_last_result{job="t", instance="n1", election="good", result="succeeded"}'
+        values: '1x40'
+      - series: 'tenure_job_last_result{job="t", instance="n1", election="bad", result="timed_out"}'
+        values: '1x40'
+      - series: 'tenure_job_last_result{job="t", instance="n1", election="retried", result="failed"}'
+        values: '1x40'
+      - series: 'tenure_job_attempt{job="t", instance="n1", election="retried"}'
+        values: '2x40'
+      - series: 'tenure_job_running_seconds{job="t", instance="n1", election="retried"}'
+        values: '0+5x40'
+    alert_rule_test:
+      - eval_time: 90s
+        alertname: JobFailed
+        exp_alerts:
+          - exp_labels: {severity: critical, job: t, election: bad, result: timed_out}
+            exp_annotations:
+              summary: "The last run of bad did not succeed: timed_out"
+              description: "See where and when it ran, and read its log there: tenure jobs bad"
+
+  - name: a job is overdue by the node that knows its latest success
+    interval: 5s
+    input_series:
+      - series: 'tenure_job_overdue_timestamp_seconds{job="t", instance="n1", election="a"}'
+        values: '10x60'
+      - series: 'tenure_job_overdue_timestamp_seconds{job="t", instance="n2", election="a"}'
+        values: '100x60'
+    alert_rule_test:
+      - {eval_time: 100s, alertname: JobOverdue, exp_alerts: []}
+      - eval_time: 220s
+        alertname: JobOverdue
+        exp_alerts:
+          - exp_labels: {severity: critical, job: t, election: a}
+            exp_annotations:
+              summary: a is overdue by 2m 0s
+              description: "No run has succeeded within --expect-every. See whether one hangs, or none was started: tenure jobs a"
+
+  - name: a crash loop alerts through its hand-overs, and a single crash does not
+    interval: 15s
+    input_series:
+      - series: 'tenure_service_restarting{job="t", instance="n1", election="once"}'
+        values: '1x4 0x20'
+      - series: 'tenure_service_restarting{job="t", instance="n1", election="loop"}'
+        values: '1x3 stale 1x3 0 1x15'
+    alert_rule_test:
+      - eval_time: 200s
+        alertname: ServiceRestarting
+        exp_alerts:
+          - exp_labels: {severity: critical, job: t, election: loop}
+            exp_annotations:
+              summary: The command of loop keeps exiting
+              description: "No instance keeps this service running. See its last exit status and its leader, and read the log there: tenure status loop"
+
+  - name: jobs without metrics are reported, and a busy lock does not flap
+    interval: 1m
+    input_series:
+      - series: 'tenure_jobs_left_out{job="t", instance="n1"}'
+        values: '1x40'
+      - series: 'tenure_leader_changes_total{job="t", instance="n1", election="lock", reason="resigned"}'
+        values: '0+10x40'
+      - series: 'tenure_election_has_leader{job="t", instance="n1", election="lock"}'
+        values: '1x40'
+      - series: 'tenure_election_intermittent{job="t", instance="n1", election="lock"}'
+        values: '1x40'
+    alert_rule_test:
+      - {eval_time: 35m, alertname: ElectionFlapping, exp_alerts: []}
+      - eval_time: 11m
+        alertname: JobsNotWatched
+        exp_alerts:
+          - exp_labels: {severity: warning, job: t}
+            exp_annotations:
+              summary: t leaves jobs out of its metrics
+              description: "A run record is unreadable, or there are more than 1000 jobs. Forget old ones, or name those that matter in the scrape job, under params.election. See which: tenure jobs"

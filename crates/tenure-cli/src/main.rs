@@ -13,6 +13,7 @@ mod look;
 mod proxy;
 mod serve;
 mod top;
+mod work;
 
 use std::process::ExitCode;
 
@@ -135,6 +136,12 @@ fn explain_misuse(error: &clap::Error) -> Exit {
     let mut why: Vec<_> = [reason].into_iter().filter(|why| !why.is_empty()).chain(lines).collect();
     if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
         why = vec!["there is nothing to do without a command"];
+    } else if why.is_empty() && error.kind() == ErrorKind::InvalidSubcommand {
+        why.push(if first.contains("'log") {
+            "Tenure stores no logs; try history, jobs or watch"
+        } else {
+            "there is no such command"
+        });
     } else if why.is_empty() {
         why.push("this command does not take that");
     }

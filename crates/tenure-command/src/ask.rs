@@ -288,6 +288,11 @@ fn silent(timeout: Duration) -> Failure {
     )
 }
 
+/// An HTTP response begins with "HTTP", which the client takes for the length of a frame.
+fn is_http_response(error: &ClientError) -> bool {
+    error.to_string().contains(&format!(" {} bytes", u32::from_be_bytes(*b"HTTP")))
+}
+
 /// What a failed question says.
 pub fn unanswered(error: &ClientError) -> Failure {
     match error {
@@ -295,6 +300,12 @@ pub fn unanswered(error: &ClientError) -> Failure {
             "that does not say where a cluster is",
             error,
             "give --url tenure://HOST:PORT[,HOST:PORT...] with the addresses of some nodes",
+        ),
+        ClientError::Unreachable { .. } if is_http_response(error) => Failure::new(
+            Exit::Unavailable,
+            "no node of the cluster answers",
+            error,
+            "this is an HTTP port; give the node's own, which is 7400 by default",
         ),
         ClientError::Unreachable { .. } => Failure::new(
             Exit::Unavailable,
@@ -313,8 +324,22 @@ pub fn unanswered(error: &ClientError) -> Failure {
             Exit::Denied,
             "this client cannot use its certificates",
             why,
-            "inspect them with tenure certs show DIR; tenure certs issue makes new ones",
+            if why.to_string().contains("os error 13") {
+                "this user cannot read the file; change its owner or group"
+            } else {
+                "inspect them with tenure certs show DIR; tenure certs issue makes new ones"
+            },
         ),
+        ClientError::Untrusted { endpoint, why }
+            if why.contains(&tenure_quorum::tls::TlsError::Plain.to_string()) =>
+        {
+            Failure::new(
+                Exit::Denied,
+                format!("{endpoint} does not speak TLS, but this client has a certificate"),
+                why,
+                "check the port: this may be an HTTP port, and nodes use 7400 by default",
+            )
+        }
         ClientError::Untrusted { endpoint, why } => Failure::new(
             Exit::Denied,
             format!("{endpoint} and this client do not trust each other"),

@@ -58,7 +58,7 @@ impl HttpArgs {
 }
 
 fn cannot_bind(error: &BindError) -> Failure {
-    let what = "HTTP cannot be answered";
+    let what = "cannot open the HTTP port";
     match error {
         BindError::Open { .. } => Failure::usage(
             what,
@@ -108,5 +108,5 @@ pub fn serve(bound: Bound, setup: Setup) -> Outcome<()> {
 }
 
 fn no_thread(error: &std::io::Error) -> Failure {
-    Failure::io("HTTP cannot be answered", error, "check the user's resource limits")
+    Failure::io("cannot open the HTTP port", error, "check the user's resource limits")
 }

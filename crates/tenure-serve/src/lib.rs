@@ -8,3 +8,13 @@ pub mod http;
 pub mod json;
 pub mod metrics;
 mod near;
+#[doc(hidden)] // like `json`
+pub mod work;
+
+/// Whether a secret from a file is wrapped in quotes, as a shell or YAML would have it.
+fn is_quoted(text: &str) -> bool {
+    let pairs = [('"', '"'), ('\'', '\''), ('\u{201c}', '\u{201d}')];
+    pairs
+        .iter()
+        .any(|(open, close)| text.strip_prefix(*open).is_some_and(|rest| rest.ends_with(*close)))
+}

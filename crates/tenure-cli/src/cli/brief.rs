@@ -1,6 +1,8 @@
 //! Which options a help text shows. `-h` has at most ten; `--help` has all of the command's own. Only
 //! `tenure --help` and the manual pages list every global option.
 
+use std::fmt::Write;
+
 use clap::{Arg, Command};
 
 /// What `-h` shows of a command with many options, besides its arguments and `--help`.
@@ -13,6 +15,16 @@ const FIRST: [(&str, &str); 8] = [
     ("tenure node", "id peers join listen advertise data-dir certs http zone"),
     ("tenure dev", "nodes voters zones ttl election http etcd dir json"),
     ("tenure fence proxy", "upstream listen election token-header open follow url state"),
+];
+
+/// The commands, grouped by task.
+const GROUPS: [(&str, &str); 6] = [
+    ("Run work in one place", "run lock address campaign agent fence"),
+    ("See what happens", "ls status jobs leader history watch top check"),
+    ("Operate elections", "resign transfer evict unban pause resume forget config"),
+    ("Run a cluster", "dev node cluster certs doctor"),
+    ("Learn", "explain lab"),
+    ("Other", "completions man version"),
 ];
 
 /// The global options that belong into the help of a command, and of the commands below it.
@@ -36,7 +48,28 @@ const LAST: usize = 900;
 pub(super) fn for_help(mut tree: Command, is_brief: bool) -> Command {
     // Only now does each command have the global options.
     tree.build();
-    trimmed(tree, "tenure", is_brief)
+    let template = format!(
+        "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{}{{all-args}}{{after-help}}",
+        grouped_commands(&tree)
+    );
+    // Clap has no headings for commands, so the template lists them instead.
+    let tree = tree.help_template(template).override_usage("tenure [OPTIONS] <COMMAND>");
+    trimmed(tree.mut_subcommands(|command| command.hide(true)), "tenure", is_brief)
+}
+
+fn grouped_commands(tree: &Command) -> String {
+    let header = tree.get_styles().get_header();
+    let literal = tree.get_styles().get_literal();
+    let mut text = String::new();
+    for (title, names) in GROUPS {
+        let _ = writeln!(text, "{header}{title}:{header:#}");
+        for command in names.split(' ').filter_map(|name| tree.find_subcommand(name)) {
+            let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+            let _ = writeln!(text, "  {literal}{:<11}{literal:#}  {about}", command.get_name());
+        }
+        text.push('\n');
+    }
+    text
 }
 
 fn trimmed(command: Command, path: &str, is_brief: bool) -> Command {
@@ -103,6 +136,17 @@ mod tests {
         for below in command.get_subcommands() {
             shown(below, &format!("{path} {}", below.get_name()), found);
         }
+    }
+
+    #[test]
+    fn every_command_is_in_one_group() {
+        let tree = tree();
+        let visible = tree.get_subcommands().filter(|command| !command.is_hide_set());
+        let mut commands: Vec<_> = visible.map(Command::get_name).collect();
+        let mut grouped: Vec<_> = GROUPS.iter().flat_map(|(_, names)| names.split(' ')).collect();
+        commands.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, commands);
     }
 
     #[test]

@@ -15,25 +15,32 @@ use tenure_command::{
     place::{self, Place},
     store,
 };
-use tenure_core::{ElectionName, View, WallTime, ledger::Role};
+use tenure_core::{
+    ElectionName, View, WallTime,
+    ledger::Role,
+    work::{ServiceState, ServiceStatus},
+};
 use tenure_quorum::{
     client::ToLeader,
     clock,
     wire::{ClusterView, ElectionDetail},
 };
+use tenure_serve::work::WorkView;
+
+use crate::work::{self, Summary};
 
 /// Codes as the plugins of Nagios, Icinga, Sensu and others have them.
 const EXITS: [(&str, &str); 4] = [
     ("0", "ok"),
     ("1", "warning: it works, but one more failure may be too much"),
-    ("2", "critical: no leader, or no quorum"),
+    ("2", "critical: no leader, no quorum, a crash loop, or a failed or overdue job"),
     ("3", "not known: no answer, or the command line makes no sense"),
 ];
 
 /// Check elections or the quorum, as a Nagios plugin
 ///
 /// Prints one line, with figures after a bar, and exits with a Nagios code. Without an election it
-/// checks the quorum.
+/// checks the quorum. A job is OK after a success and during a run, and a lock also while it is free.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue_of(
     &[
@@ -106,6 +113,7 @@ struct Facts<'a> {
     sighting: &'a Sighting,
     /// The rest, from stores that know it.
     detail: Option<&'a ElectionDetail>,
+    work: Option<WorkView<'a>>,
 }
 
 /// Runs the command. It never ends with a code of another meaning.
@@ -171,20 +179,79 @@ async fn one(election: &ElectionName, args: &CheckArgs, global: &Global) -> Outc
     let cluster = match place::of(election, global).await? {
         Place::Store(url) => {
             let sighting = store::sighting(&url, election, None, global).await?;
-            let facts = Facts { election, sighting: &sighting, detail: None };
-            return Ok(judge(&facts, args, now));
+            let record = work::read(&url, election, global).await?;
+            let work = record.as_ref().and_then(|record| record.as_ref().ok()).map(WorkView::Job);
+            let facts = Facts { election, sighting: &sighting, detail: None, work };
+            let mut finding = judge(&facts, args, now);
+            // The user may lack the right to read records, so this alone changes no state.
+            if let Some(Err(error)) = record {
+                finding.text = format!("{}; {}", finding.text, error.replace('\n', "; "));
+            }
+            return Ok(finding);
         }
         Place::Cluster(cluster) => cluster,
     };
     let asker = Asker::connect(&cluster, global.patience()).await?;
     asker.confirm().await?;
     let detail = asker.detail(election).await?;
-    let facts = Facts { election, sighting: &detail.line.sighting, detail: Some(&detail) };
+    let work = WorkView::of(&detail.line, now);
+    let facts = Facts { election, sighting: &detail.line.sighting, detail: Some(&detail), work };
     Ok(judge(&facts, args, now))
 }
 
 fn judge(facts: &Facts<'_>, args: &CheckArgs, now: WallTime) -> Finding {
-    let Facts { election, sighting, detail } = facts;
+    let mut finding = judge_leadership(facts, args, now);
+    let Some(work) = facts.work else { return finding };
+    let election = facts.election;
+    let summary = Summary::new(work, now);
+    let is_between_runs = facts.sighting.view == View::Vacant
+        && facts.detail.is_none_or(|detail| detail.line.candidates == 0 && !detail.line.paused);
+    match work {
+        WorkView::Lock if is_between_runs => {
+            finding.state = State::Good;
+            finding.text = format!("lock {election} is free");
+        }
+        WorkView::Lock | WorkView::Stopped => {}
+        WorkView::Job(job) => {
+            let host = job.last_run().map(|run| format!(", on {}", run.host)).unwrap_or_default();
+            let text = format!("job {election}: {}{host}", summary.text);
+            if is_between_runs || finding.state == State::Good {
+                finding.state = State::Good;
+                finding.text = text;
+            } else {
+                finding.text = format!("{}; {text}", finding.text);
+            }
+            if summary.is_problem {
+                finding.state = State::Critical;
+            }
+            let age = job.last_success().and_then(|run| run.ended).map(|ended| now.since(ended));
+            let name = format!("{election} seconds since success");
+            finding.figures.extend(age.map(|age| (name, age.as_secs())));
+        }
+        WorkView::Service(status) => {
+            finding.state = finding.state.max(judge_service(status, now));
+            if status.state != ServiceState::Running || summary.is_problem {
+                finding.text = format!("{}, {}", finding.text, summary.text);
+            }
+            finding.figures.push((format!("{election} restarts"), status.restarts.into()));
+        }
+    }
+    finding
+}
+
+/// A command that runs again after a single crash is only a warning.
+fn judge_service(status: &ServiceStatus, now: WallTime) -> State {
+    if !status.is_restarting(now) {
+        State::Good
+    } else if status.state == ServiceState::Running && status.failures == 1 {
+        State::Warning
+    } else {
+        State::Critical
+    }
+}
+
+fn judge_leadership(facts: &Facts<'_>, args: &CheckArgs, now: WallTime) -> Finding {
+    let Facts { election, sighting, detail, .. } = facts;
     let paused = detail.is_some_and(|detail| detail.line.paused);
     let waiting = detail.map(|it| it.waiting.iter().filter(|one| one.eligible).count() as u64);
     let ended = detail.map(|detail| {
@@ -327,7 +394,7 @@ mod tests {
         let sighting =
             Sighting { view, revision: Revision::new(7), age: Duration::ZERO, reason: None };
         let election = ElectionName::new("billing").unwrap();
-        let facts = Facts { election: &election, sighting: &sighting, detail };
+        let facts = Facts { election: &election, sighting: &sighting, detail, work: None };
         judge(&facts, &args(standbys), WallTime::from_micros(192_000_000))
     }
 

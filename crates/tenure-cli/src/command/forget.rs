@@ -1,5 +1,10 @@
 //! `tenure forget`: elections that nobody needs any more.
 
+use std::{
+    collections::BTreeSet,
+    io::{self, IsTerminal},
+};
+
 use clap::Args;
 use serde_json::json;
 use tenure_command::{
@@ -17,8 +22,8 @@ use super::evict::confirmed;
 /// Remove idle elections and their history
 ///
 /// The cluster drops idle elections by itself only when it holds 200 000. Forgetting also drops the
-/// record of --once-per, so a job may run again for the same slot. The next candidate creates the
-/// election anew, and its tokens still only rise.
+/// runs of a job and its last slot, so the job will run again for that slot; on a terminal, forget
+/// asks first. The next candidate creates the election anew, and its tokens still only rise.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
@@ -61,8 +66,20 @@ pub(crate) async fn run(args: ForgetArgs, global: &Global, output: Output) -> Ou
             lines.into_iter().filter(is_unused).map(|line| line.election).collect()
         }
     };
-    if args.prefix.is_some() && !elections.is_empty() && !args.yes {
-        let question = format!("Forget {}, history and all?", count(elections.len(), "election"));
+    let mut jobs = BTreeSet::new();
+    for election in &elections {
+        // If this read fails, the command below fails too, and says why.
+        if asker.brief(election).await.is_ok_and(|detail| detail.slot.is_some()) {
+            jobs.insert(election.clone());
+        }
+    }
+    let is_interactive = !output.json && io::stdin().is_terminal() && io::stderr().is_terminal();
+    let asks = args.prefix.is_some() || (is_interactive && !jobs.is_empty());
+    if asks && !elections.is_empty() && !args.yes {
+        let warning = rerun_warning(jobs.iter()).map(|warning| format!("{warning}. "));
+        let elections = count(elections.len(), "election");
+        let question =
+            format!("{}Forget {elections}, history and all?", warning.unwrap_or_default());
         if !confirmed(&question, output).await? {
             return Ok(Exit::No);
         }
@@ -84,12 +101,25 @@ pub(crate) async fn run(args: ForgetArgs, global: &Global, output: Output) -> Ou
     if let Some(failure) = failed.take_if(|_| forgotten.is_empty()) {
         return Err(failure);
     }
+    let jobs: Vec<_> = forgotten.iter().filter(|name| jobs.contains(*name)).collect();
     if output.json {
-        output.data(&json::text(&json!({ "forgotten": forgotten })))?;
+        output.data(&json::text(&json!({ "forgotten": forgotten, "will_run_again": jobs })))?;
     } else if let [election] = forgotten.as_slice() {
         output.talk(&format!("{election} is forgotten"));
     } else {
         output.talk(&format!("{} forgotten", count(forgotten.len(), "election")));
     }
+    if let Some(warning) = rerun_warning(jobs.into_iter()).filter(|_| !output.json) {
+        output.talk(&warning);
+    }
     failed.map_or(Ok(Exit::Yes), Err)
+}
+
+fn rerun_warning<'a>(mut jobs: impl Iterator<Item = &'a ElectionName>) -> Option<String> {
+    let first = jobs.next()?;
+    let who = match jobs.count() {
+        0 => format!("job {first}"),
+        others => format!("{first} and {}", count(others, "other job")),
+    };
+    Some(format!("{who} will run again at the next start, even if the slot is already done"))
 }

@@ -13,27 +13,40 @@ use tenure_command::{
     store,
 };
 use tenure_core::{ElectionName, Revision, View, WallTime, backend::StoreUrl};
+use tenure_quorum::clock;
+use tenure_serve::work::{self as shared, WorkView};
+
+use super::status::job_lines;
+use crate::work::{self, Record};
 
 /// What such a store does not tell, for people.
 const UNTOLD: &str = "this store reports who leads, not who waits or who led before";
 
 /// One election for machines: the same keys as from a quorum, null where the store knows nothing.
-pub(super) fn machine(election: &ElectionName, sighting: &Sighting) -> serde_json::Value {
+pub(super) fn machine(
+    election: &ElectionName,
+    sighting: &Sighting,
+    record: Option<&Record>,
+) -> serde_json::Value {
+    let job = record.and_then(|record| record.as_ref().ok()).map(WorkView::Job);
     let more = json!({ "candidates": null, "paused": false });
+    let more = json::with(more, shared::field(job, clock::wall()));
     json::with(json::election(election, sighting), more)
 }
 
 /// One election, as `tenure status` shows it.
 pub(super) async fn status(url: &StoreUrl, election: &ElectionName, global: &Global) -> Outcome {
     let sighting = store::sighting(url, election, None, global).await?;
+    let record = work::read(url, election, global).await?;
     // Some stores keep nothing of an election that nobody contends for; those count their own
     // changes.
-    if sighting.view == View::Vacant && sighting.revision == Revision::default() {
+    if sighting.view == View::Vacant && sighting.revision == Revision::default() && record.is_none()
+    {
         return Err(tenure_command::ask::no_election(election));
     }
     let output = global.output();
     if output.json {
-        let mut line = machine(election, &sighting);
+        let mut line = machine(election, &sighting, record.as_ref());
         for untold in ["handover", "waiting", "banned", "bans", "gap_ms", "idle_ms", "history"] {
             line[untold] = serde_json::Value::Null;
         }
@@ -41,7 +54,8 @@ pub(super) async fn status(url: &StoreUrl, election: &ElectionName, global: &Glo
         json::put_place(&mut line, Place::Store(url.clone()).tag(global).as_deref());
         output.data(&json::text(&line))?;
     } else {
-        output.data(&person(election, &sighting, tenure_quorum::clock::wall(), output.paint()))?;
+        let text = person(election, &sighting, record.as_ref(), clock::wall(), output.paint());
+        output.data(&text)?;
     }
     Ok(match sighting.view {
         View::Led(_) => Exit::Yes,
@@ -50,22 +64,26 @@ pub(super) async fn status(url: &StoreUrl, election: &ElectionName, global: &Glo
     })
 }
 
-fn person(election: &ElectionName, sighting: &Sighting, now: WallTime, paint: Paint) -> String {
+fn person(
+    election: &ElectionName,
+    sighting: &Sighting,
+    record: Option<&Record>,
+    now: WallTime,
+    paint: Paint,
+) -> String {
     let lease = sighting.view.leader().map(|leader| time::span(leader.ttl.get()));
-    format!(
-        "{}   {}{}\n  {}",
+    let mut lines = vec![format!(
+        "{}   {}{}",
         paint.strong(election),
         human::sighting(sighting, now, paint),
         lease.map(|lease| format!("   lease {lease}")).unwrap_or_default(),
-        paint.dim(UNTOLD)
-    )
-}
-
-/// Elections in a table; those that nobody leads are left out unless asked for.
-pub(super) fn table(seen: &[(ElectionName, Sighting)], now: WallTime, paint: Paint) -> String {
-    let rows: Vec<_> =
-        seen.iter().map(|(election, sighting)| row(election, sighting, now)).collect();
-    human::table(&["election", "leader", "token", "for"], &rows, paint)
+    )];
+    match record {
+        Some(Ok(job)) => lines.extend(job_lines(job, now, paint)),
+        Some(Err(error)) => lines.push(format!("  {}", paint.bad(error))),
+        None => lines.push(format!("  {}", paint.dim(UNTOLD))),
+    }
+    lines.join("\n")
 }
 
 /// The cells that every table of elections begins with.
@@ -88,8 +106,7 @@ pub(super) async fn no_history(
 ) -> Failure {
     let now = match store::sighting(url, election, None, global).await {
         Ok(sighting) => {
-            let sighting =
-                human::sighting(&sighting, tenure_quorum::clock::wall(), Paint::default());
+            let sighting = human::sighting(&sighting, clock::wall(), Paint::default());
             format!("; now {election} is {sighting}")
         }
         Err(_) => String::new(),
@@ -125,16 +142,10 @@ mod tests {
         };
         let (now, name) = (WallTime::from_micros(3_000_000), ElectionName::new("nightly").unwrap());
         let led = seen(View::Led(leader));
-        insta::assert_snapshot!(person(&name, &led, now, Paint::default()), @r"
+        insta::assert_snapshot!(person(&name, &led, None, now, Paint::default()), @r"
         nightly   led by b   token 7   for 3 s   lease 5 s
           this store reports who leads, not who waits or who led before
         ");
-        let all = [(name.clone(), led.clone()), (name.clone(), seen(View::Vacant))];
-        insta::assert_snapshot!(table(&all, now, Paint::default()), @r"
-        election  leader    token  for
-        nightly   b         7      3 s
-        nightly   (vacant)  -      -
-        ");
-        assert_eq!(machine(&name, &led)["candidates"], serde_json::Value::Null);
+        assert_eq!(machine(&name, &led, None)["candidates"], serde_json::Value::Null);
     }
 }

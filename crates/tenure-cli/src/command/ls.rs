@@ -1,6 +1,9 @@
 //! `tenure ls`: the elections there are.
 
-use std::cmp::Reverse;
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use clap::Args;
 use serde_json::json;
@@ -19,13 +22,19 @@ use tenure_command::{
 };
 use tenure_core::{ElectionName, Sighting, View};
 use tenure_quorum::{clock, wire::ElectionLine};
+use tenure_serve::work::{self as shared, WorkView};
 
 use super::{forget::is_unused, held};
+use crate::work::{self, Record, Summary};
 
 /// So many unused elections are named.
 const NAMED: usize = 8;
+/// External stores have only the first four columns.
+const HEAD: [&str; 6] = ["election", "leader", "token", "for", "candidates", ""];
+/// With more idle jobs than this, those that succeeded are only counted.
+const MAX_HEALTHY_JOBS: usize = 20;
 
-/// List elections and who leads them
+/// List elections, who leads them, and whether their work runs
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
@@ -70,9 +79,12 @@ pub(super) async fn everywhere(
         let lines: Vec<_> = match &place {
             Place::Store(url) => {
                 let seen = store::list(url, prefix, global).await?;
-                let lines = seen.iter().map(|(name, seen)| held::machine(name, seen)).collect();
+                let jobs = work::list(url, prefix, global).await?;
+                let lines =
+                    seen.iter().map(|(name, seen)| held::machine(name, seen, jobs.get(name)));
+                let lines = lines.collect();
                 if !output.json {
-                    show_held(seen, all, output)?;
+                    show_held(seen, &jobs, all, output)?;
                 }
                 lines
             }
@@ -102,23 +114,70 @@ pub(super) async fn everywhere(
     Ok(Exit::Yes)
 }
 
-/// Prints what a store tells that knows the leaders and no more.
-fn show_held(mut seen: Vec<(ElectionName, Sighting)>, all: bool, output: Output) -> Outcome<()> {
+/// One row of the table.
+struct Row {
+    election: ElectionName,
+    cells: Vec<String>,
+    work: Option<Summary>,
+    is_job: bool,
+    /// Nobody leads or contends.
+    is_idle: bool,
+}
+
+impl Row {
+    fn is_problem(&self) -> bool {
+        self.work.as_ref().is_some_and(|work| work.is_problem)
+    }
+}
+
+/// Prints the elections of an external store, which does not know who waits.
+fn show_held(
+    seen: Vec<(ElectionName, Sighting)>,
+    jobs: &BTreeMap<ElectionName, Record>,
+    all: bool,
+    output: Output,
+) -> Outcome<()> {
     if seen.is_empty() {
         output.talk("no elections yet; tenure run NAME -- COMMAND starts one");
         return Ok(());
     }
-    let is_vacant = |(_, seen): &mut (_, Sighting)| seen.view == View::Vacant;
-    let mut vacant = if all { Vec::new() } else { seen.extract_if(.., is_vacant).collect() };
-    if !seen.is_empty() {
-        output.data(&held::table(&seen, clock::wall(), output.paint()))?;
-    }
+    let now = clock::wall();
+    let rows = seen.into_iter().map(|(election, sighting)| Row {
+        cells: held::row(&election, &sighting, now),
+        work: jobs
+            .get(&election)
+            .and_then(|record| Summary::of_record(record, &sighting.view, now)),
+        is_job: jobs.contains_key(&election),
+        is_idle: sighting.view == View::Vacant,
+        election,
+    });
+    let mut vacant = print(&HEAD[..4], rows.collect(), all, output)?;
     if !vacant.is_empty() {
-        vacant.sort_by_key(|(name, _)| is_seat(name));
-        let names = some_of(vacant.iter().map(|(name, _)| name));
-        output.talk(&format!("nobody leads {names} (tenure ls --all)"));
+        vacant.sort_by_key(is_seat);
+        output.talk(&format!("nobody leads {} (tenure ls --all)", some_of(vacant.iter())));
     }
     Ok(())
+}
+
+/// Prints the table, problems first. Returns the idle elections that it leaves out, except jobs.
+fn print(
+    head: &[&str],
+    mut rows: Vec<Row>,
+    all: bool,
+    output: Output,
+) -> Outcome<Vec<ElectionName>> {
+    let is_optional = |row: &Row| !all && row.is_idle && !row.is_problem();
+    let healthy_jobs = rows.iter().filter(|row| row.is_job && is_optional(row)).count();
+    let hides_jobs = healthy_jobs > MAX_HEALTHY_JOBS;
+    let hidden: Vec<_> =
+        rows.extract_if(.., |row| is_optional(row) && (hides_jobs || !row.is_job)).collect();
+    if !rows.is_empty() {
+        output.data(&table(head, rows, output.paint()))?;
+    }
+    if hides_jobs {
+        output.talk(&format!("{healthy_jobs} more jobs succeeded (tenure jobs)"));
+    }
+    Ok(hidden.into_iter().filter(|row| !row.is_job).map(|row| row.election).collect())
 }
 
 /// The first of many names, and how many more there are.
@@ -138,22 +197,22 @@ fn show(mut lines: Vec<ElectionLine>, all: bool, output: Output) -> Outcome<()> 
         output.talk("no elections yet; tenure campaign NAME starts one");
         return Ok(());
     }
-    let unused =
-        if all { Vec::new() } else { lines.extract_if(.., |line| is_unused(line)).collect() };
+    let unused = print(&HEAD, lines.iter().map(row).collect(), all, output)?;
+    let unused: BTreeSet<_> = unused.into_iter().collect();
+    lines.retain(|line| unused.contains(&line.election));
     if !lines.is_empty() {
-        output.data(&table(&lines, output.paint()))?;
-    }
-    if !unused.is_empty() {
-        output.talk(&about(unused));
+        output.talk(&about(lines));
     }
     Ok(())
 }
 
+/// Does not advise `tenure forget`: any of these may be a job of an older version, which would then
+/// run its slot again.
 fn about(mut unused: Vec<ElectionLine>) -> String {
     // Seats and the like go with their family.
     unused.sort_by_key(|line| (is_seat(&line.election), Reverse(line.sighting.revision)));
     let names = some_of(unused.iter().map(|line| &line.election));
-    format!("no candidate contends for {names} (tenure ls --all; tenure forget removes them)")
+    format!("no candidate contends for {names} (tenure ls --all)")
 }
 
 /// Whether the election is a seat, by which instances of `tenure run --partitions` see each other.
@@ -164,18 +223,37 @@ fn is_seat(election: &ElectionName) -> bool {
 /// One election for machines.
 pub(super) fn machine(line: &ElectionLine) -> serde_json::Value {
     let more = json!({ "candidates": line.candidates, "paused": line.paused });
+    let now = clock::wall();
+    let more = json::with(more, shared::field(WorkView::of(line, now), now));
     json::with(json::election(&line.election, &line.sighting), more)
 }
 
-fn table(lines: &[ElectionLine], paint: Paint) -> String {
+fn row(line: &ElectionLine) -> Row {
     let now = clock::wall();
-    let row = |line: &ElectionLine| {
-        let mut row = held::row(&line.election, &line.sighting, now);
-        row.extend([line.candidates.to_string(), if line.paused { "paused" } else { "" }.into()]);
-        row
-    };
-    let rows: Vec<_> = lines.iter().map(row).collect();
-    human::table(&["election", "leader", "token", "for", "candidates", ""], &rows, paint)
+    let work = WorkView::of(line, now);
+    let mut cells = held::row(&line.election, &line.sighting, now);
+    cells.extend([line.candidates.to_string(), if line.paused { "paused" } else { "" }.into()]);
+    Row {
+        election: line.election.clone(),
+        cells,
+        work: work.map(|work| Summary::new(work, now)),
+        is_job: work.and_then(WorkView::job).is_some(),
+        is_idle: is_unused(line),
+    }
+}
+
+/// The last column shows the work, if any election reports it.
+fn table(head: &[&str], mut rows: Vec<Row>, paint: Paint) -> String {
+    rows.sort_by_key(|row| !row.is_problem());
+    let mut head = head.to_vec();
+    if rows.iter().any(|row| row.work.is_some()) {
+        head.push("work");
+    }
+    let cells = rows.into_iter().map(|mut row| {
+        row.cells.extend(row.work.map(|work| work.paint(paint)));
+        row.cells
+    });
+    human::table(&head, &cells.collect::<Vec<_>>(), paint)
 }
 
 #[cfg(test)]
@@ -199,7 +277,7 @@ mod tests {
     #[test]
     fn what_nobody_leads_is_said_in_brackets() {
         let line = ElectionLine { paused: true, ..vacant("billing", 3, 2) };
-        insta::assert_snapshot!(table(&[line], Paint::default()), @r"
+        insta::assert_snapshot!(table(&HEAD, vec![row(&line)], Paint::default()), @r"
         election  leader    token  for  candidates
         billing   (vacant)  -      -    2           paused
         ");

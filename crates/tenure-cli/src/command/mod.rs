@@ -16,6 +16,7 @@ pub(crate) mod fence;
 pub(crate) mod forget;
 mod held;
 pub(crate) mod history;
+pub(crate) mod jobs;
 pub(crate) mod lab;
 pub(crate) mod leader;
 pub(crate) mod ls;
@@ -54,6 +55,7 @@ pub(crate) enum Command {
     Ls(ls::LsArgs),
     Status(status::StatusArgs),
     History(history::HistoryArgs),
+    Jobs(jobs::JobsArgs),
     Resign(resign::ResignArgs),
     Transfer(transfer::TransferArgs),
     Evict(evict::EvictArgs),
@@ -109,6 +111,7 @@ pub(crate) fn run(command: Command, global: &Global, tree: fn() -> clap::Command
         Command::Ls(args) => client(ls::run(&args, global, output)),
         Command::Status(args) => client(status::run(&args, global, output)),
         Command::History(args) => client(history::run(&args, global, output)),
+        Command::Jobs(args) => client(jobs::run(&args, global, output)),
         Command::Resign(args) => {
             operate(&args.election, global, resign::run(&args, global, output))
         }

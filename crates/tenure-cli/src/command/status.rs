@@ -17,10 +17,13 @@ use tenure_command::{
 use tenure_core::{
     CandidateId, ElectionName, View, WallTime,
     ledger::{Ban, PastTenure},
+    work::Job,
 };
 use tenure_quorum::{clock, wire::ElectionDetail};
+use tenure_serve::work::WorkView;
 
 use super::{held, history, ls};
+use crate::work::{self, Summary};
 
 /// Past tenures that fit on one line.
 const LAST: usize = 3;
@@ -94,6 +97,13 @@ pub(crate) fn person(detail: &ElectionDetail, now: WallTime, paint: Paint) -> St
         first.push_str(&format!("   lease {}", time::span(leader.ttl.get())));
     }
     let mut lines = vec![first];
+    match WorkView::of(line, now) {
+        Some(WorkView::Job(job)) => lines.extend(job_lines(job, now, paint)),
+        Some(WorkView::Lock) | None => {}
+        Some(service) => {
+            lines.push(format!("  service   {}", Summary::new(service, now).paint(paint)));
+        }
+    }
     if line.paused {
         lines.push(format!("  {}", paint.unsure("paused: elects no new leader")));
     }
@@ -125,6 +135,23 @@ pub(crate) fn person(detail: &ElectionDetail, now: WallTime, paint: Paint) -> St
         lines.push(format!("  {}    {}", paint.dim("before"), last.join(&paint.dim("  |  "))));
     }
     lines.join("\n")
+}
+
+/// The last run of a job, and its last success if that was another run.
+pub(super) fn job_lines(job: &Job, now: WallTime, paint: Paint) -> Vec<String> {
+    let Some(run) = job.last_run() else { return Vec::new() };
+    let summary = Summary::new(WorkView::Job(job), now).paint(paint);
+    let took = run.ended.map(|ended| format!("   took {}", time::span(ended.since(run.started))));
+    let mut lines =
+        vec![format!("  job       {summary}   on {}{}", run.host, took.unwrap_or_default())];
+    match job.last_success() {
+        Some(success) if success.token == run.token => {}
+        Some(success) => {
+            lines.push(format!("            last success {}", work::ago(success, now)));
+        }
+        None => lines.push(String::from("            no success yet")),
+    }
+    lines
 }
 
 fn banned(id: &CandidateId, ban: Option<&Ban>, now: WallTime) -> String {
@@ -204,6 +231,7 @@ mod tests {
                 gap: None,
             }],
             traces: Vec::new(),
+            outages: Vec::new(),
         }
     }
 

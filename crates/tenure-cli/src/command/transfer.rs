@@ -2,6 +2,7 @@
 
 use clap::Args;
 use tenure_command::{
+    ask::Asker,
     error::{Exit, Failure, Outcome},
     global::Global,
     help::{asking, epilogue},
@@ -43,7 +44,8 @@ pub(crate) struct TransferArgs {
 /// Runs the command.
 pub(crate) async fn run(args: &TransferArgs, global: &Global, output: Output) -> Outcome {
     let TransferArgs { election, to, if_token } = args;
-    let sighting = place::ask(global).await?.confirmed_view(election).await?;
+    let asker = place::ask(global).await?;
+    let sighting = asker.confirmed_view(election).await?;
     if let Some(leader) = sighting.view.leader().filter(|leader| leader.id == *to) {
         output.talk(&format!("{to} leads {election} already"));
         if output.json {
@@ -52,7 +54,10 @@ pub(crate) async fn run(args: &TransferArgs, global: &Global, output: Output) ->
         return Ok(Exit::Yes);
     }
     let request = Request::hand_over(election.clone(), Some(to.clone()), if_token.map(Token::new));
-    let succession = request.carry_out(global).await?;
+    let succession = match request.carry_out(global).await {
+        Ok(succession) => succession,
+        Err(failure) => return Err(with_suggestion(failure, &asker, args).await),
+    };
     succession.show(output)?;
     match &succession.after {
         Some(leader) if leader.id == *to => Ok(Exit::Yes),
@@ -63,4 +68,20 @@ pub(crate) async fn run(args: &TransferArgs, global: &Global, output: Output) ->
             format!("tenure status {}", args.election),
         )),
     }
+}
+
+/// Default ids are HOST-PID-RANDOM, and people type the host.
+async fn with_suggestion(failure: Failure, asker: &Asker, args: &TransferArgs) -> Failure {
+    if failure.exit != Exit::NotFound {
+        return failure;
+    }
+    let Ok(detail) = asker.brief(&args.election).await else { return failure };
+    let to = args.to.as_str();
+    let ids = detail.waiting.iter().map(|candidate| candidate.id.as_str());
+    let similar: Vec<_> = ids.filter(|id| id.starts_with(to)).collect();
+    if similar.is_empty() || similar.contains(&to) {
+        return failure;
+    }
+    let why = format!("no candidate is called {to}; did you mean {}?", similar.join(" or "));
+    Failure::new(failure.exit, failure.what, why, failure.next)
 }

@@ -135,8 +135,8 @@ async fn on_quorum(
     let mut seen = std::collections::BTreeMap::new();
     loop {
         let push = ask::next_push(&mut watch).await?;
-        let before = seen.insert(push.election.clone(), Belief::from(&push.sighting).view);
-        for change in changes(&push, before) {
+        let before = seen.insert(push.election.clone(), push.sighting.clone());
+        for change in changes(&push, before.as_ref()) {
             let line = if output.json { change.json() } else { change.human(output.paint()) };
             output.data(&line)?;
         }
@@ -211,11 +211,15 @@ struct Change {
 }
 
 /// The lines that one push makes, given what was believed before it.
-fn changes(push: &Push, before: Option<ViewKind>) -> Vec<Change> {
+fn changes(push: &Push, before: Option<&Sighting>) -> Vec<Change> {
     if push.events.is_empty() {
-        return vec![knowledge(push, before)];
+        return vec![knowledge(push, before.map(|before| Belief::from(before).view))];
     }
-    push.events.iter().map(|event| happened(push, event)).collect()
+    let change = |(nth, event)| {
+        let view = tenure_serve::json::view_after(push, nth, before.map(|before| &before.view));
+        happened(push, event, &Sighting { view, ..push.sighting.clone() })
+    };
+    push.events.iter().enumerate().map(change).collect()
 }
 
 /// A line with what all have.
@@ -248,13 +252,15 @@ fn knowledge(push: &Push, before: Option<ViewKind>) -> Change {
     Change { text, ..bare(push, event) }
 }
 
-/// Something that happened.
-fn happened(push: &Push, event: &Event) -> Change {
+/// The line for an event, with the state right after it.
+fn happened(push: &Push, event: &Event, after: &Sighting) -> Change {
     let kind = serde_json::to_value(&event.kind).unwrap_or_default();
     let name = kind.get("event").and_then(Value::as_str).unwrap_or_default();
     let line = Change {
         at: time::rfc3339(event.at),
         revision: event.revision.get(),
+        view: Belief::from(after).view,
+        leader: after.view.leader().map(json::leader),
         reason: None,
         text: sentence(&event.kind),
         ..bare(push, name)
@@ -388,9 +394,41 @@ mod tests {
 
     #[test]
     fn losing_and_regaining_the_quorum_are_events() {
-        let word = |view, before| changes(&push(view, Vec::new()), before).pop().unwrap().event;
-        assert_eq!(word(View::Vacant, None), "now");
-        assert_eq!(word(View::Unknown, Some(ViewKind::Led)), "quorum_lost");
-        assert_eq!(word(View::Vacant, Some(ViewKind::Unknown)), "quorum_restored");
+        let event = |view, before: Option<View>| {
+            let before = before.map(|view| push(view, Vec::new()).sighting);
+            changes(&push(view, Vec::new()), before.as_ref()).pop().unwrap().event
+        };
+        assert_eq!(event(View::Vacant, None), "now");
+        assert_eq!(event(View::Unknown, Some(View::Led(leader()))), "quorum_lost");
+        assert_eq!(event(View::Vacant, Some(View::Unknown)), "quorum_restored");
+    }
+
+    /// Regression: all lines but `elected` showed the last leader of the push, so tokens fell.
+    #[test]
+    fn each_line_of_a_batch_shows_the_leader_of_its_own_time() {
+        let with_token = |token| Leader { token: Token::new(token), ..leader() };
+        let handover = |old: u64, new: u64| {
+            let mut elected = elected().events.remove(0);
+            elected.at = WallTime::from_micros(new);
+            let EventKind::Elected { election, leader, .. } = &mut elected.kind else { panic!() };
+            *leader = with_token(new);
+            let token = Token::new(old);
+            let asked = EventKind::HandoverAsked { election: election.clone(), token, to: None };
+            let ended = EventKind::Ended {
+                election: election.clone(),
+                candidate: leader.id.clone(),
+                token,
+                reason: EndReason::Transferred,
+            };
+            [asked, ended, elected.kind.clone()].map(|kind| Event { kind, ..elected.clone() })
+        };
+        let batch = push(View::Led(with_token(76)), [handover(64, 70), handover(70, 76)].concat());
+        let tokens = |before: Option<&Sighting>| -> Vec<_> {
+            let lines = changes(&batch, before).into_iter();
+            lines.map(|line| line.leader.unwrap()["token"].as_u64().unwrap()).collect()
+        };
+        let before = push(View::Led(with_token(64)), Vec::new()).sighting;
+        assert_eq!(tokens(Some(&before)), [64, 70, 70, 70, 76, 76]);
+        assert_eq!(tokens(None), [70, 70, 70, 70, 76, 76]);
     }
 }

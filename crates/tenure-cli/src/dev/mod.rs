@@ -11,6 +11,7 @@ mod home;
 mod input;
 pub(crate) mod messages;
 mod model;
+mod note;
 mod pending;
 mod requests;
 mod room;

@@ -41,6 +41,7 @@ use super::{
     input::Input,
     messages::Answer,
     model::{Model, NodeState, Phase},
+    note::Note,
     pending::{Pending, Wait},
     screen::Screen,
     strain::Strain,
@@ -74,7 +75,7 @@ pub(super) struct Supervisor {
     pub(super) again: Vec<NodeName>,
     pub(super) voice: Voice,
     pub(super) screen: Option<Screen>,
-    pub(super) note: Option<String>,
+    pub(super) note: Option<Note>,
     strain: Strain,
     /// What commands in other terminals need to find this cluster.
     pub(super) hint: String,
@@ -346,10 +347,11 @@ impl Supervisor {
 
     /// A person at the keys is told what did not work; what did can be seen.
     fn on_noted(&mut self, answer: Answer) {
-        self.note = match answer {
+        let text = match answer {
             Err(failure) => Some(format!("{}: {}", failure.what, failure.why)),
             Ok(change) => change.get("note").and_then(|note| note.as_str()).map(str::to_owned),
         };
+        self.note = text.map(|text| Note::new(text, &self.model));
     }
 
     /// What follows from any input: requests that are done, the first readiness, the screen.
@@ -369,7 +371,8 @@ impl Supervisor {
         }
         self.look_whether_ready();
         if let Some(mut screen) = self.screen.take() {
-            let note = self.note.as_deref();
+            self.note.take_if(|note| note.is_stale(&self.model));
+            let note = self.note.as_ref().map(|note| note.text.as_str());
             let now = clock::monotonic_nanos();
             let http = self.page.as_deref();
             let scene = Scene { dir: &self.home.dir, hint: &self.hint, now, note, http };
@@ -440,7 +443,7 @@ impl Supervisor {
     fn watch_strain(&mut self, late: Duration) {
         if let Some((event, advice)) = self.strain.look(&self.model, late) {
             let text = in_dir(&advice, &self.hint);
-            self.note = Some(text.clone());
+            self.note = Some(Note::advice(text.clone()));
             self.voice.say(&event, || text);
         }
     }

@@ -180,7 +180,7 @@ fn process_cell(node: &NodeState, look: Look) -> Cell<'static> {
 /// "leader" is the word for who leads the election, so it does not stand in this column.
 fn quorum_cell(node: &NodeState, leads: bool) -> Cell<'static> {
     let word = match node.role {
-        _ if leads => "orders log",
+        _ if leads => "leads Raft",
         Some(role @ (RaftRole::Learner | RaftRole::Relay)) if node.is_live() => role_word(role),
         Some(_) if node.is_live() => "voter",
         _ => "",

@@ -16,9 +16,13 @@ use tenure_quorum::{
     clock,
     wire::{ClusterView, ElectionDetail, ElectionLine},
 };
+use tenure_serve::work::WorkView;
 
 use super::action::Action;
-use crate::command::succession;
+use crate::{
+    command::succession,
+    work::{self, Summary},
+};
 
 /// With more elections than this, the quorum leader is not asked for them each second.
 const FEW: u64 = 500;
@@ -35,6 +39,7 @@ pub(super) struct Row {
     pub(super) left: Option<Duration>,
     /// Whether an operator can do anything about it from here.
     pub(super) steered: bool,
+    pub(super) work: Option<Summary>,
 }
 
 /// Which row is meant: two places may have an election of one name.
@@ -49,6 +54,8 @@ pub(super) struct Mark {
 pub(super) enum Condition {
     /// Candidates wait, and none leads.
     Leaderless,
+    /// A service is restarting or stopped, or a job has failed or is overdue.
+    Failing,
     /// The leader has not renewed in time.
     Late,
     Paused,
@@ -63,6 +70,7 @@ impl Row {
         // Holders renew before a third of the lease is gone.
         let is_late = |leader: &Leader| self.left.is_some_and(|left| left < leader.ttl.get() / 3);
         match &self.sighting.view {
+            _ if self.work.as_ref().is_some_and(|work| work.is_problem) => Condition::Failing,
             View::Led(leader) if is_late(leader) => Condition::Late,
             View::Unknown if self.candidates == Some(0) => Condition::Idle,
             View::Unknown => Condition::Unknown,
@@ -153,13 +161,19 @@ impl Source {
         if let Some(store) = &self.store {
             let held = store.elections(&self.prefix).await;
             let held = held.map_err(|error| store::failed(&error))?;
-            seen.rows.extend(held.into_iter().map(|(election, sighting)| Row {
-                election,
-                sighting,
-                candidates: None,
-                paused: false,
-                left: None,
-                steered: false,
+            let jobs = work::list_with(store, &self.prefix).await?;
+            seen.rows.extend(held.into_iter().map(|(election, sighting)| {
+                Row {
+                    work: jobs
+                        .get(&election)
+                        .and_then(|record| Summary::of_record(record, &sighting.view, seen.at)),
+                    election,
+                    sighting,
+                    candidates: None,
+                    paused: false,
+                    left: None,
+                    steered: false,
+                }
             }));
         }
         if let Some(asker) = &self.asker {
@@ -220,7 +234,9 @@ impl Source {
 
 impl From<ElectionLine> for Row {
     fn from(line: ElectionLine) -> Self {
+        let now = clock::wall();
+        let work = WorkView::of(&line, now).map(|work| Summary::new(work, now));
         let ElectionLine { election, sighting, candidates, paused, left, .. } = line;
-        Self { election, sighting, candidates: Some(candidates), paused, left, steered: true }
+        Self { election, sighting, candidates: Some(candidates), paused, left, steered: true, work }
     }
 }

@@ -144,15 +144,27 @@ fn draw_elections(frame: &mut Frame<'_>, seen: &Snapshot, state: &State, look: L
         };
         return frame.render_widget(Line::styled(text, Look::dim()), area);
     }
-    // From this width on, each column is there.
+    let widest = |length: fn(&Row) -> Option<usize>| {
+        let widest = shown.iter().filter_map(|row| length(row)).max();
+        widest.map(|widest| u16::try_from(widest).unwrap_or(u16::MAX))
+    };
+    // A token that is cut would read as another number.
+    let token = widest(|row| Some(row.sighting.view.leader()?.token.to_string().len()));
+    let token = token.unwrap_or(0).max(5);
+    let work = widest(|row| Some(row.work.as_ref()?.text.chars().count()));
+    let work = work.map(|work| work.clamp(4, (area.width * 2 / 5).max(4)));
+    let paused = shown.iter().any(|row| row.paused);
+    // The last number is the width from which the column is shown. The work comes before details.
+    let taken = work.unwrap_or(0) + token - 5;
     let columns = [
         ("election", Constraint::Fill(3), 0),
         ("leader", Constraint::Fill(2), 0),
-        ("token", Constraint::Length(8), 0),
-        ("for", Constraint::Length(9), 60),
-        ("lease", Constraint::Length(15), 88),
-        ("candidates", Constraint::Length(10), 70),
-        ("", Constraint::Length(6), 70),
+        ("work", Constraint::Length(work.unwrap_or(0)), work.map_or(u16::MAX, |_| 45 + token)),
+        ("token", Constraint::Length(token), 0),
+        ("for", Constraint::Length(9), 50 + taken),
+        ("lease", Constraint::Length(15), 88 + taken),
+        ("candidates", Constraint::Length(10), 70 + taken),
+        ("", Constraint::Length(6), if paused { 50 + taken } else { u16::MAX }),
     ];
     let fits = |at: &usize| area.width >= columns[*at].2;
     let present = || (0..columns.len()).filter(fits).map(move |at| columns[at]);
@@ -161,10 +173,10 @@ fn draw_elections(frame: &mut Frame<'_>, seen: &Snapshot, state: &State, look: L
     let widths = Layout::horizontal(present().map(|(_, width, _)| width)).spacing(2);
     let widths = widths.split(Rect { width: beside_mark, ..area });
     let rows = shown.iter().map(|row| {
-        let cells = cells(row, seen, [widths[0].width, widths[1].width]);
+        let cells = cells(row, seen, [widths[0].width, widths[1].width, work.unwrap_or(0)]);
         let cells = cells.into_iter().enumerate().filter(|(at, _)| fits(at));
         Lines::new(cells.map(|(_, cell)| cell)).style(match row.condition() {
-            Condition::Leaderless | Condition::Late => look.bad(),
+            Condition::Leaderless | Condition::Failing | Condition::Late => look.bad(),
             Condition::Paused => look.unsure(),
             Condition::Led => Style::new(),
             // The line about the quorum says why, once for all rows.
@@ -177,14 +189,17 @@ fn draw_elections(frame: &mut Frame<'_>, seen: &Snapshot, state: &State, look: L
     frame.render_stateful_widget(table, area, &mut place);
 }
 
-/// `widths` are those of the columns for the election and its leader.
-fn cells(row: &Row, seen: &Snapshot, widths: [u16; 2]) -> [Cell<'static>; 7] {
+/// `widths` are those of the columns for the election, its leader and its work.
+fn cells(row: &Row, seen: &Snapshot, widths: [u16; 3]) -> [Cell<'static>; 8] {
     let leader = row.sighting.view.leader();
     let dash = || String::from("-");
     let who = match &row.sighting.view {
         View::Led(leader) => human::name(leader),
-        View::Vacant if row.candidates == Some(0) => String::from("(idle)"),
-        View::Vacant => String::from("(no leader)"),
+        View::Vacant if row.candidates.is_some_and(|count| count > 0) => {
+            String::from("(no leader)")
+        }
+        View::Vacant if row.work.is_some() => dash(),
+        View::Vacant => String::from("(idle)"),
         View::Unknown => String::from("(unknown)"),
     };
     let lease = match row.left.filter(|_| leader.is_some()) {
@@ -197,6 +212,7 @@ fn cells(row: &Row, seen: &Snapshot, widths: [u16; 2]) -> [Cell<'static>; 7] {
     [
         Cell::from(fitted(row.election.as_str(), widths[0])),
         Cell::from(fitted(&who, widths[1])),
+        Cell::from(row.work.as_ref().map(|work| cut(&work.text, widths[2])).unwrap_or_default()),
         Cell::from(leader.map_or_else(dash, |leader| leader.token.to_string())),
         Cell::from(leader.map_or_else(dash, |leader| time::span(seen.at.since(leader.since)))),
         lease,
@@ -215,12 +231,23 @@ fn fitted(name: &str, width: u16) -> String {
     letters[..head].iter().chain(&['…']).chain(&letters[letters.len() - tail..]).collect()
 }
 
+/// A phrase that is too long loses its end.
+fn cut(text: &str, width: u16) -> String {
+    let width = usize::from(width);
+    if text.chars().count() <= width {
+        return text.to_owned();
+    }
+    text.chars().take(width.saturating_sub(1)).chain(['…']).collect()
+}
+
 fn details(state: &State) -> String {
     match (&state.detail, &state.open) {
         (Some(detail), _) => status::person(detail, tenure_quorum::clock::wall(), Paint::default()),
         (None, Some(Mark { election, steered: true })) => format!("{election}\n  not known yet"),
         (None, Some(Mark { election, .. })) => {
-            format!("{election}\n  its store reports only who leads")
+            format!(
+                "{election}\n  its store keeps no history; a job's runs: tenure jobs {election}"
+            )
         }
         (None, None) => String::new(),
     }
@@ -303,6 +330,7 @@ pub(super) mod tests {
     };
 
     use super::*;
+    use crate::work::Summary;
 
     pub(in super::super) fn name(name: &str) -> ElectionName {
         ElectionName::new(name).unwrap()
@@ -317,6 +345,7 @@ pub(super) mod tests {
             paused: false,
             left: candidates.map(|_| Duration::from_millis(4200)),
             steered: candidates.is_some(),
+            work: None,
         }
     }
 
@@ -343,9 +372,13 @@ pub(super) mod tests {
     }
 
     fn shown(state: &State, width: u16, height: u16) -> String {
+        render(&three(), state, width, height)
+    }
+
+    fn render(seen: &Snapshot, state: &State, width: u16, height: u16) -> String {
         let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
         let look = Look { colour: true };
-        terminal.draw(|frame| draw(frame, &three(), state, look)).unwrap();
+        terminal.draw(|frame| draw(frame, seen, state, look)).unwrap();
         let text = terminal.backend().to_string();
         let lines = text.lines().map(|line| line.trim_matches('"').trim_end());
         lines.collect::<Vec<_>>().join("\n")
@@ -369,6 +402,25 @@ pub(super) mod tests {
         // The store of `nightly` knows neither of renewals nor of candidates.
         assert_eq!(words(&text, "nightly"), ["nightly", "host-17", "5", "3m", "12s", "-", "-"]);
         assert!(text.contains("q quit"), "{text}");
+    }
+
+    /// Regression: the token of a file store was cut to 8 digits, and its idle elections were
+    /// shown as "(no leader)".
+    #[test]
+    fn long_token_is_shown_whole_and_a_vacancy_in_files_is_idle() {
+        let mut seen = three();
+        let View::Led(leader) = &mut seen.rows[2].sighting.view else { panic!() };
+        leader.token = Token::new(1_798_264_217_125_865);
+        seen.rows.push(row("done", View::Vacant, None));
+        let work = Summary { text: String::from("timed out, 3 s ago"), is_problem: true };
+        seen.rows.push(Row { work: Some(work), ..row("backup", View::Vacant, None) });
+        assert_eq!(seen.rows[4].condition(), Condition::Failing);
+        for width in [40, 80, 140] {
+            let text = render(&seen, &State::default(), width, 12);
+            assert!(words(&text, "nightly").contains(&"1798264217125865"), "{text}");
+            assert_eq!(words(&text, "done")[1], "(idle)");
+            assert_eq!(text.contains("timed out, 3 s ago"), width > 40, "{text}");
+        }
     }
 
     #[test]

@@ -18,6 +18,20 @@ use crate::support::{
 /// `tenure run` elects in files, whatever else runs: commands that look find it there, and say
 /// where.
 #[test]
+fn common_mistakes_name_their_cause() {
+    let cluster = Plan::new(2).with("--http=127.0.0.1:0").start();
+    let standby = cluster.another(&[&cluster.leader().id]);
+    cluster.contends(&standby);
+    let typo = cluster.tenure(&format!("transfer {DEMO} --to n")).run().expect(6);
+    typo.explains(&["no candidate is called n", &format!("did you mean {standby}?")]);
+
+    let http = crate::support::web::Web::of(&cluster, "n1").0;
+    let ls = |url: &str| tenure("ls --timeout 2s").url(url).run().expect(3);
+    ls(&format!("tenure://{http}")).explains(&["this is an HTTP port"]);
+    tenure("logs").run().expect(2).explains(&["try history, jobs or watch"]);
+}
+
+#[test]
 fn an_election_is_found_where_it_is_also_beside_tenure_dev() {
     let dev = Dev::start("--nodes 1 --ttl 1s");
     let home = tempfile::tempdir().unwrap();

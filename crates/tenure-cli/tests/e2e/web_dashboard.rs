@@ -114,6 +114,7 @@ fn only_what_is_ill_stands_out() {
     let leader = cluster.leader();
     let node = cluster.another(&[&leader.id]);
     let web = Web::of(&cluster, &node);
+    crate::work_views::wait_for_work_reports(&|words| cluster.tenure(words));
     for _ in 0..2 {
         cluster.tenure("run cleanup -- true").ok();
     }

@@ -9,6 +9,7 @@ use crate::support::{
     ports::free_address,
     prometheus::{MONITORING, Prometheus, server, until},
     web::Web,
+    wrapper::{MEEK, Wrapper},
 };
 
 #[test]
@@ -18,6 +19,10 @@ fn grafana_finds_its_numbers_and_haproxy_the_leader() {
     let names = cluster.names();
     let leader = cluster.leader();
     let targets: Vec<_> = webs.iter().map(|web| web.0.as_str()).collect();
+    crate::work_views::wait_for_work_reports(&|words| cluster.tenure(words));
+    cluster.tenure("run nightly --once-per v1 -- true").ok();
+    let words = format!("--url {} --forever", cluster.url());
+    let _service = Wrapper::spawn(cluster.path(), &cluster.journal, "w", "web", &words, MEEK);
     let prometheus = Prometheus::start(&targets, &[], cluster.path());
 
     // HAProxy sends its clients to the leader.

@@ -7,13 +7,14 @@ use super::body::{Body, whole};
 use crate::metrics::{ALERTS, GRAFANA};
 
 /// Files by name, with their types.
-const FILES: [(&str, &str, &str); 10] = [
+const FILES: [(&str, &str, &str); 11] = [
     ("index.html", "text/html; charset=utf-8", include_str!("dashboard/index.html")),
     ("dashboard.css", "text/css; charset=utf-8", include_str!("dashboard/dashboard.css")),
     ("dashboard.js", "text/javascript; charset=utf-8", include_str!("dashboard/dashboard.js")),
     ("model.js", "text/javascript; charset=utf-8", include_str!("dashboard/model.js")),
     ("pages.js", "text/javascript; charset=utf-8", include_str!("dashboard/pages.js")),
     ("pictures.js", "text/javascript; charset=utf-8", include_str!("dashboard/pictures.js")),
+    ("work.js", "text/javascript; charset=utf-8", include_str!("dashboard/work.js")),
     ("icon.svg", "image/svg+xml", include_str!("dashboard/icon.svg")),
     ("openapi.json", "application/json", include_str!("openapi.json")),
     ("alerts.yml", "application/yaml", ALERTS),
@@ -48,7 +49,7 @@ mod tests {
 
     #[test]
     fn it_is_small_and_loads_nothing_from_elsewhere() {
-        let page = &FILES[..7];
+        let page = &FILES[..8];
         assert!(page.iter().map(|(.., text)| text.len()).sum::<usize>() < 100 << 10);
         for (name, _, text) in page {
             // Neither is loaded: one names a namespace, the other stands in commands to copy.

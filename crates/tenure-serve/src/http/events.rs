@@ -76,7 +76,7 @@ enum EntryKind {
 impl Entry {
     fn data(&self) -> Value {
         match self.what {
-            EntryKind::Happened(nth) => shape::happened(&self.push, &self.push.events[nth]),
+            EntryKind::Happened(nth) => shape::happened(&self.push, nth),
             EntryKind::Stands(word, at) => shape::stands(&self.push, word, at),
         }
     }

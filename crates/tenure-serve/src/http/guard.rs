@@ -111,7 +111,7 @@ pub(super) fn check(
     }
     if !caller.is_here() {
         return Err(unauthorized(
-            "only requests to 127.0.0.1 or localhost need none, and this one came to another address",
+            "the request came to an address other than 127.0.0.1 or localhost",
         ));
     }
     check_host(&request.headers)?;

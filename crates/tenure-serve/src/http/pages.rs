@@ -22,12 +22,12 @@ use super::{
     application::{self, Application},
     asked::{Target, parse},
     body::{Body, streamed, whole},
-    candidate, dashboard,
+    candidate, candidates, dashboard,
     events::Filter,
     guard::{self, Caller},
-    operate,
+    jobs, operate,
     problem::Problem,
-    scrape, shape,
+    runs, scrape, shape,
     source::{self, Source},
     state::State,
 };
@@ -164,7 +164,8 @@ async fn leader(state: &State, asked: &Target) -> Answer {
         (Some(held), _) => Some(shape::held(held)),
         (None, seen) => seen.map(json::leader),
     };
-    Ok(verdict(leads, &json!({ "election": election, "leads": leads, "leader": leader })))
+    let is_serving = leads && !held.is_some_and(|held| state.leads.is_down(held.token));
+    Ok(verdict(is_serving, &json!({ "election": election, "leads": leads, "leader": leader })))
 }
 
 /// Answers on the port for everything.
@@ -202,6 +203,15 @@ async fn respond(
         }
         (&Method::GET | &Method::HEAD, ["v1", rest @ ..]) => match rest {
             ["elections"] => elections(&state, &asked).await,
+            ["jobs"] => Ok(data(&jobs::list(state.way.source()?, &asked).await?)),
+            ["jobs", name] => {
+                asked.knows(&[])?;
+                Ok(data(&jobs::one(state.way.source()?, &parse("job", name)?).await?))
+            }
+            ["services"] => {
+                asked.knows(&[])?;
+                Ok(data(&jobs::services(state.way.source()?).await?))
+            }
             ["cluster"] => {
                 asked.knows(&[])?;
                 Ok(data(&shape::cluster(&state.way.quorum()?.cluster().await?)))
@@ -230,8 +240,15 @@ async fn respond(
             _ => in_another_way(&head.method, &pieces),
         },
         (&Method::POST, ["v1", "elections", name, "candidates", id, "check"]) => {
+            if let Some(response) = candidates::misdirected(&asked) {
+                return Ok(response);
+            }
             let (election, id) = (parse("election", name)?, parse("id", id)?);
             Ok(data(&state.candidates.check(&election, &id, state.drift)?))
+        }
+        (&Method::POST, ["v1", "elections", name, "candidates", id, "result"]) => {
+            let election = parse("election", name)?;
+            Ok(data(&runs::report_late(&state, election, &parse("id", id)?, &asked).await?))
         }
         (&Method::POST, ["v1", "elections", name, word]) => {
             let election = parse("election", name)?;
@@ -250,10 +267,14 @@ async fn respond(
             candidate::contend(state, wanted, place).await
         }
         (&Method::DELETE, ["v1", "elections", name, "candidates", id]) => {
-            asked.knows(&["token"])?;
+            asked.knows(&["token", "port", "result", "error"])?;
+            if let Some(response) = candidates::misdirected(&asked) {
+                return Ok(response);
+            }
             let (election, id) = (parse("election", name)?, parse("id", id)?);
             let token = asked.value("token")?.map(Token::new);
-            Ok(data(&state.candidates.stop(&election, &id, token)?))
+            let result = runs::read_result(&asked, &election)?;
+            Ok(data(&state.candidates.stop(&election, &id, token, result)?))
         }
         (method, pieces) => in_another_way(method, pieces),
     }
@@ -270,11 +291,11 @@ fn allowed(pieces: &[&str]) -> Option<&'static str> {
     match pieces {
         [] | [_] | ["v1", "elections" | "cluster" | "events" | "operators"] => Some("GET, HEAD"),
         ["v1", "elections", _] | ["v1", "elections", _, "history" | "events"] => Some("GET, HEAD"),
+        ["v1", "jobs" | "services"] | ["v1", "jobs", _] => Some("GET, HEAD"),
         ["v1", "elections", _, "candidates", _] => Some("PUT, DELETE"),
         ["v1", "elections", _, word] if operate::WORDS.contains(word) => Some("POST"),
-        ["v1", "elections", _, "candidates", _, "check"] | ["v1", "cluster", "transfer"] => {
-            Some("POST")
-        }
+        ["v1", "elections", _, "candidates", _, "check" | "result"]
+        | ["v1", "cluster", "transfer"] => Some("POST"),
         _ => None,
     }
 }

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tenure_core::{
-    NodeId, NodeName, WallTime,
-    ledger::{Event, EventKind},
-};
+use tenure_core::{NodeId, NodeName, WallTime, ledger::EventKind};
 use tenure_quorum::wire::{ClusterView, ElectionDetail, ElectionLine, Push, Timing};
 use tenure_replica::RaftRole;
 
 use super::OwnTenure;
-use crate::json::{self, age, leader, millis, rfc3339, with};
+use crate::{
+    json::{self, age, leader, millis, rfc3339, with},
+    work::{self, WorkView},
+};
 
 /// So many contend when the store does not say how many: more than there can be.
 pub(crate) const NOT_TOLD: u32 = u32::MAX;
@@ -34,6 +34,8 @@ pub(super) fn line(line: &ElectionLine) -> Value {
         "paused": told(line.candidates).map(|_| line.paused),
         "lease_ms": line.left.map(millis),
     });
+    let now = tenure_quorum::clock::wall();
+    let more = with(more, work::field(WorkView::of(line, now), now));
     with(json::election(&line.election, &line.sighting), more)
 }
 
@@ -123,12 +125,19 @@ pub(super) fn stands(push: &Push, event: &str, at: WallTime) -> Value {
 }
 
 /// Something that happened to an election.
-pub(super) fn happened(push: &Push, event: &Event) -> Value {
+pub(super) fn happened(push: &Push, nth: usize) -> Value {
+    let event = &push.events[nth];
+    let view = json::view_after(push, nth, None);
     let kind = serde_json::to_value(&event.kind).unwrap_or_default();
     let name = kind.get("event").and_then(Value::as_str).unwrap_or_default();
     let base = with(
         stands(push, name, event.at),
-        json!({ "revision": event.revision.get(), "reason": null }),
+        json!({
+            "revision": event.revision.get(),
+            "reason": null,
+            "view": json::view(&view),
+            "leader": view.leader().map(leader),
+        }),
     );
     let more = match &event.kind {
         EventKind::Elected { leader: elected, previous, reason, gap, candidates, .. } => json!({

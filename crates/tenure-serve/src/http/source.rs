@@ -108,7 +108,7 @@ pub(super) fn line(election: ElectionName, sighting: Sighting) -> ElectionLine {
     ElectionLine { election, sighting, candidates: NOT_TOLD, paused: false, left: None, work: None }
 }
 
-async fn within<T>(asked: impl Future<Output = T>) -> Result<T, Problem> {
+pub(super) async fn within<T>(asked: impl Future<Output = T>) -> Result<T, Problem> {
     let answered = tokio::time::timeout(PATIENCE, asked).await;
     answered.map_err(|_| Problem::no_quorum("the store gives no answer in time"))
 }

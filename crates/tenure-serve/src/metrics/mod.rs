@@ -8,6 +8,7 @@ mod format;
 mod node;
 mod process;
 mod times;
+mod work;
 
 use std::{
     collections::BTreeSet,
@@ -26,17 +27,22 @@ use prometheus_client::{
     registry::{Metric, Registry},
 };
 use tenure_core::{
-    ElectionName, View,
+    ElectionName, View, WallTime,
     ledger::{EndReason, Event, EventKind},
+    work::ServiceStatus,
 };
 use tenure_quorum::wire::{ClusterView, ElectionLine, Times};
 
-use crate::http::{NOT_TOLD, OwnTenure};
+use crate::{
+    http::{NOT_TOLD, OwnTenure},
+    work::{JobEntry, WorkView},
+};
 pub(crate) use etcd::AsEtcd;
 pub(crate) use format::as_accepted;
 use node::{OfNode, RENEWALS};
 use process::OfProcess;
 use times::SharedHistogram;
+use work::WorkMetrics;
 
 // Both files are links to `monitoring/`: a package holds only what lies in its crate.
 /// Alerts for Prometheus.
@@ -88,6 +94,13 @@ pub(crate) struct Scene {
     pub(crate) held: Vec<OwnTenure>,
     /// How long renewals of their leases took.
     pub(crate) renewals: Times,
+    /// Jobs that have metrics of their own.
+    pub(crate) jobs: Vec<JobEntry>,
+    /// Whether there are more jobs.
+    pub(crate) leaves_out_jobs: bool,
+    /// The service that this process runs.
+    pub(crate) own_service: Option<(ElectionName, ServiceStatus)>,
+    pub(crate) now: WallTime,
 }
 
 /// From the end of a tenure to the next one: from a millisecond to a bit more than half a minute.
@@ -144,6 +157,7 @@ pub(crate) struct Numbers {
     changes: Family<Labels, Counter>,
     leaderless: Family<Labels, Counter<f64, AtomicU64>>,
     failover: Gaps,
+    work: WorkMetrics,
 }
 
 /// The library writes values as they are; the format wants these three escaped.
@@ -195,6 +209,8 @@ impl Numbers {
         let help =
             "From a leader's last sign of life until a waiting candidate took over, by reason";
         sheet.add("tenure_failover_seconds", help, self.failover.0.clone());
+
+        self.work.register(sheet);
 
         let help = "Whether the quorum, or the other store, answers";
         sheet.add("tenure_store_up", help, self.answered.clone());
@@ -305,6 +321,7 @@ impl Numbers {
         let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
         self.set_own(scene);
         self.set_elections(scene);
+        self.work.set(scene);
         self.process.set();
         let mut text = String::new();
         // Writing to a string does not fail.
@@ -366,8 +383,8 @@ impl Numbers {
                     set(&self.has_leader, 1);
                     set(&self.token, whole(leader.token.get()));
                 }
-                View::Vacant => set(&self.has_leader, 0),
-                View::Unknown => {}
+                View::Vacant if !is_between_runs(line, scene) => set(&self.has_leader, 0),
+                View::Vacant | View::Unknown => {}
             }
         }
         // An alert is to come for these, too.
@@ -381,6 +398,13 @@ impl Numbers {
             self.elections.get_or_create_owned(&vec![label("view", view)]).set(count);
         }
     }
+}
+
+/// Whether a vacant election is a job or a lock that nobody waits for.
+fn is_between_runs(line: &ElectionLine, scene: &Scene) -> bool {
+    let is_intermittent = WorkView::of(line, scene.now).is_some_and(WorkView::is_intermittent)
+        || scene.jobs.iter().any(|(name, _)| *name == line.election);
+    is_intermittent && matches!(line.candidates, 0 | NOT_TOLD)
 }
 
 /// All names, as Prometheus has them, and what they mean.

@@ -46,6 +46,7 @@ fn change_the_ca(fleet: &Fleet) {
 #[test]
 fn a_calm_week_raises_no_alert() {
     let mut fleet = Fleet::certified();
+    crate::work_views::wait_for_work_reports(&|words| fleet.tenure(words));
     let ports = [(); 3].map(|()| free_address());
     let web = |fleet: &Fleet, host: usize| {
         let words = format!("--forever --http {}", ports[host]);
@@ -62,12 +63,13 @@ fn a_calm_week_raises_no_alert() {
 
     // Each night a job runs on five hosts, and one host reboots for some minutes.
     for (host, node) in NODES.into_iter().enumerate() {
-        let words = format!("--once-per night-{host} -q --wait 12h");
+        let words = format!("--once-per night-{host} --expect-every 26h -q --wait 12h");
         let jobs =
             ["a", "b", "c", "d", "e"].map(|id| fleet.wrapper("nightly", id, &words, "sleep 1"));
         for mut job in jobs {
             assert_eq!(job.process.exit_code(), 0, "{}", job.process.stderr());
         }
+        fleet.tenure("lock import -- true").ok();
         end(&mut instances[host]);
         fleet.stop(node);
         sleep(MINUTE * 4);

@@ -4,12 +4,15 @@
 import { commandLine, model, noteLeases, quoted } from './model.js';
 import { DONE, banner, electionPage, electionsPage, nodesPage, operatorsPage } from './pages.js';
 import { make, span } from './pictures.js';
+import { jobsPage } from './work.js';
 
 /** @typedef {import('./model.js').Election} Election */
 /** @typedef {import('./pages.js').Word} Word */
 
 /** With more elections than this, the quorum leader is not asked for their leases. */
 const FEW = 200;
+/** Jobs that are listed at most. */
+const MAX_JOBS = 500;
 /** Until a question that got no answer is asked again. */
 const AGAIN = 2000;
 /** So many digits of its id name a cluster where there is little room. */
@@ -151,6 +154,50 @@ async function learnLeases() {
   if (shown() !== before) draw();
 }
 
+let isLoadingWork = false;
+
+/** Polls the state of jobs and services. Without a response, nothing is shown as current. */
+async function loadWork() {
+  if (isLoadingWork) return;
+  isLoadingWork = true;
+  const snapshot = () => JSON.stringify([[...model.jobs], [...model.services], model.jobsError]);
+  const [, page, name] = location.hash.split('/');
+  const [jobs, services] = await Promise.all([get(`v1/jobs?limit=${MAX_JOBS}`), model.onlyLeases ? null : get('v1/services')]);
+  /** @type {import('./model.js').Job[]} */
+  const list = jobs?.ok ? jobs.data.jobs : [];
+  if (page === 'election' && jobs?.data.more) list.push(...(await get(`v1/jobs?prefix=${name}`))?.data.jobs ?? []);
+  isLoadingWork = false;
+  // Without a connection the whole page is greyed out, and says how old it is.
+  if (!jobs) return;
+  const before = snapshot();
+  model.jobs = new Map(list.map((job) => [job.election, job]));
+  model.hasMoreJobs = Boolean(jobs.data.more);
+  model.jobsError = jobs.ok ? null : `The state of the jobs is not known: ${jobs.data.detail}`;
+  model.services = new Map(services?.ok ? services.data.services.map((/** @type {any} */ service) => [service.election, service.work]) : []);
+  for (const known of model.runs.keys()) if (!model.jobs.has(known)) model.runs.delete(known);
+  if (snapshot() !== before) draw();
+}
+
+/** Loads the runs of a job if its last run has changed. @param {string} name */
+async function loadRuns(name) {
+  const last = model.jobs.get(name)?.last_run;
+  const known = model.runs.get(name);
+  if (!last) return;
+  const version = `${last.token} ${last.result}`;
+  if (known?.version === version) {
+    // A run in progress grows.
+    known.runs = known.runs.map((run) => (run.token === last.token ? last : run));
+    return;
+  }
+  const entry = { version, runs: known?.runs ?? [] };
+  model.runs.set(name, entry);
+  const response = await get(`v1/jobs/${encodeURIComponent(name)}`);
+  if (response?.ok) {
+    entry.runs = response.data.runs ?? [];
+    draw();
+  } else setTimeout(() => { entry.version = ''; }, AGAIN);
+}
+
 async function learnOperators() {
   const answer = await get('v1/operators');
   if (answer?.ok) model.operators = { since: answer.data.since, done: answer.data.done.reverse() };
@@ -189,12 +236,13 @@ function hear(event) {
   return draw();
 }
 
-const wishes = { learn, ask, draw };
+const wishes = { learn, loadRuns, ask, draw };
 
 /** @returns {any[]} */
 function present() {
   const [, page, name] = location.hash.split('/');
   if (page === 'election') return electionPage(decodeURIComponent(name ?? ''), wishes);
+  if (page === 'jobs') return jobsPage(loadRuns);
   if (page === 'nodes') return nodesPage();
   return page === 'operators' ? operatorsPage() : electionsPage(wishes);
 }
@@ -233,7 +281,8 @@ function draw() {
 function drawFrame(election) {
   const [cluster, trouble, warning] = [model.cluster, banner(), byId('warning')];
   byId('cluster').textContent = cluster ? `cluster ${cluster.cluster}, node ${cluster.node}` : location.host;
-  const sign = trouble ? `${trouble.what[0]} ` : '';
+  const isFailing = [...model.jobs.values(), ...model.services.values()].some((work) => work.problem);
+  const sign = trouble ? `${trouble.what[0]} ` : isFailing ? '▲ ' : '';
   document.title = `${sign}${election ? `${election} – ` : ''}Tenure ${cluster?.cluster.slice(0, SHORT) ?? location.host}`;
   main.classList.toggle('old', model.lostAt != null || model.isClusterOld && location.hash === '#/nodes');
   warning.hidden = !trouble;
@@ -297,6 +346,7 @@ addEventListener('hashchange', () => {
   draw();
   main.focus();
   learnLeases();
+  loadWork();
 });
 addEventListener('keydown', (event) => {
   const isTyping = /INPUT|SELECT/.test(/** @type {HTMLElement} */ (event.target).tagName);
@@ -321,7 +371,8 @@ setInterval(() => {
 setInterval(() => { if (model.lostAt == null && getSelection()?.isCollapsed) draw(); }, 5000);
 setInterval(() => { if (!document.hidden) learnCluster(); }, 2000);
 setInterval(() => { if (!document.hidden) learnLeases(); }, 1000);
-learnCluster();
+setInterval(() => { if (!document.hidden) loadWork(); }, 2000);
+learnCluster().then(loadWork);
 learnOperators();
 learnLeases();
 listen();

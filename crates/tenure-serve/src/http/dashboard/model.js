@@ -2,7 +2,7 @@
 // What the page knows.
 
 /** @typedef {{id: string, value: string, token: number, ttl_ms: number, since: string}} Leader */
-/** @typedef {{id: string, token: number, started: string, ended: string | null, reason: string | null, gap_ms: number | null, idle_ms: number | null}} Past */
+/** @typedef {{id: string, token: number, started: string, ended: string | null, reason: string | null, gap_ms: number | null, idle_ms: number | null, led_until?: string, unknown_ms?: number | null}} Past */
 /** @typedef {{id: string, value: string, eligible: boolean, priority: number, rank: number}} Waiting */
 /** @typedef {{token: number, gap_ms: number, noticed_ms: number | null, quorum_led_ms: number | null, granted_ms: number, told_ms: number | null}} Timing */
 /**
@@ -16,7 +16,7 @@
 /**
  * @typedef {Election & {
  *   handover: {to: string | null} | null, revoked: boolean, waiting: Waiting[], banned: string[], gap_ms: number | null, idle_ms: number | null,
- *   history: Past[], timings: Timing[],
+ *   history: Past[], timings: Timing[], work: {kind: string} | null,
  * }} Detail
  */
 /** @typedef {{node: string, addr: string, role: string, zone: string | null, reachable: boolean, hears: string[] | null}} Member */
@@ -26,6 +26,19 @@
  *   members: Member[], voters: number, voters_heard: number | null, may_fail: number | null,
  * }} Cluster
  */
+/**
+ * @typedef {{
+ *   slot: string, attempt: number, host: string, token: number, started: string, ended: string | null, duration_ms: number | null,
+ *   result: 'running' | 'succeeded' | 'failed' | 'timed_out' | 'lost', exit_code: number | null, signal: number | null,
+ * }} Run
+ */
+/**
+ * @typedef {{
+ *   election: string, state: 'failed' | 'overdue' | 'running' | 'succeeded' | 'unreadable', problem: boolean, error?: string,
+ *   last_run?: Run | null, last_success?: Run | null, expect_every_ms?: number | null, overdue_at?: string | null,
+ * }} Job
+ */
+/** @typedef {{state: string, problem: boolean, restarts?: number, exit_code?: number | null, signal?: number | null}} Service */
 
 export const model = {
   /** Elections by name, as the latest word about each has them. @type {Map<string, Election>} */
@@ -34,6 +47,15 @@ export const model = {
   details: new Map(),
   /** The leases that the quorum leader reported last, each with its latest low. @type {Map<string, {token: number, low: {left: number, at: number} | null}>} */
   leases: new Map(),
+  /** Jobs, problems first. Reports of work are no events, so they are polled. @type {Map<string, Job>} */
+  jobs: new Map(),
+  hasMoreJobs: false,
+  /** Why the jobs are not known. @type {string | null} */
+  jobsError: 'Loading …',
+  /** The runs of the jobs that are drawn, and the last run for which they were loaded. @type {Map<string, {version: string, runs: Run[]}>} */
+  runs: new Map(),
+  /** @type {Map<string, Service>} */
+  services: new Map(),
   /** What operators did, the latest first, and since when that is known. @type {{since: string | null, done: Election[]}} */
   operators: { since: null, done: [] },
   /** @type {Cluster | null} */
@@ -72,11 +94,12 @@ export function leaseOf(election) {
 }
 
 /** The conditions of an election, in the order of the list: what is ill comes first, what is over last. */
-export const CONDITIONS = /** @type {const} */ (['leaderless', 'late', 'paused', 'unknown', 'led', 'idle']);
+export const CONDITIONS = /** @type {const} */ (['failing', 'leaderless', 'late', 'paused', 'unknown', 'led', 'idle']);
 
 /** @param {Election} election @returns {typeof CONDITIONS[number]} */
 export function condition(election) {
   if (election.view === 'unknown') return election.candidates === 0 ? 'idle' : 'unknown';
+  if ((model.jobs.get(election.election) ?? model.services.get(election.election))?.problem) return 'failing';
   if (leaseOf(election)?.low) return 'late';
   if (election.paused) return 'paused';
   if (election.leader) return 'led';

@@ -1,19 +1,19 @@
 // @ts-check
-// The four pages.
+// The pages of elections, nodes and operators.
 
 import { CONDITIONS, commandLine, condition, inTrouble, missing, model } from './model.js';
-import { clock, gantt, gapBefore, lease, make, matrix, past, since, span, steps, table, windowFor } from './pictures.js';
+import { clock, fact, gantt, gapBefore, lease, link, longestGap, make, matrix, past, since, span, steps, table, windowFor } from './pictures.js';
+import { runCells, runsSection, workState } from './work.js';
 
 /** @typedef {import('./model.js').Election} Election */
 /** @typedef {import('./pictures.js').Piece} Piece */
 /** @typedef {'transfer' | 'pause' | 'resume' | 'evict'} Word */
-/** What pages ask for. @typedef {{learn: (name: string) => void, ask: (word: Word, name: string) => void, draw: () => void}} Wishes */
+/** What pages ask for. @typedef {{learn: (name: string) => void, loadRuns: (name: string) => void, ask: (word: Word, name: string) => void, draw: () => void}} Wishes */
 
 /** Elections whose past is drawn in the list; each takes a question. */
-const DRAWN = 40;
-
-/** @param {string} election */
-export const link = (election) => `#/election/${encodeURIComponent(election)}`;
+const DRAWN = 60;
+/** Runs of a job that the list shows. */
+const RUNS_IN_LIST = 12;
 
 /** How the last tenure of an election without candidates ended. Only a bad end has a colour. @param {Election} election */
 function lastEnd(election) {
@@ -29,15 +29,14 @@ function leaderOf(election) {
   if (election.view === 'unknown') return make('span', { class: 'quiet' }, '? not known');
   const { leader, candidates } = election;
   if (!leader && candidates) return make('span', { class: 'bad' }, `✕ no leader, ${candidates} ${candidates === 1 ? 'waits' : 'wait'}`);
-  if (!leader) return make('span', { class: 'quiet' }, candidates == null ? '○ no leader' : '○ idle', lastEnd(election));
+  const lastRun = model.jobs.get(election.election)?.last_run;
+  if (!leader && lastRun) return make('span', { class: 'quiet' }, `○ ran on ${lastRun.host} `, since(lastRun.started), ' ago');
+  if (!leader) return make('span', { class: 'quiet' }, model.services.has(election.election) ? '○ no leader' : ['○ idle', lastEnd(election)].flat());
   const value = leader.value && leader.value !== leader.id ? leader.value : null;
   return make('span', { title: value ? `${leader.id}: ${value}` : leader.id }, make('span', { class: 'dot' }, '●'), ` ${leader.id}`, value && make('span', { class: 'value' }, ` ${value}`));
 }
 
 const paused = () => make('span', { class: 'bad' }, '❚❚ paused');
-
-/** @param {string} name @param {(Piece | Piece[])[]} value */
-const fact = (name, ...value) => make('div', {}, make('dt', {}, name), make('dd', {}, ...value));
 
 /** @param {string | number} value @param {boolean} isIll */
 const figure = (value, isIll) => make('span', { class: model.isClusterOld ? 'quiet' : isIll ? 'bad' : null }, value);
@@ -76,7 +75,9 @@ function summary(all) {
   const count = (/** @type {(election: Election) => any} */ is) => all.filter(is).length;
   const [leaderless, idle] = [count((it) => it.view === 'vacant' && it.candidates), count((it) => condition(it) === 'idle')];
   const cluster = model.cluster;
+  const failing = count((election) => condition(election) === 'failing');
   return make('dl', {},
+    failing > 0 && fact('Work failing', make('span', { class: 'bad' }, failing)),
     leaderless > 0 && fact('Waiting for a leader', make('span', { class: 'bad' }, leaderless)),
     fact('With a leader', count((it) => it.view === 'unknown') ? make('span', { class: 'quiet' }, 'not known') : count((it) => it.leader)),
     idle > 0 && fact('Idle', make('span', { class: 'quiet' }, idle)),
@@ -84,62 +85,136 @@ function summary(all) {
     cluster && fact('Processes', figure(cluster.sessions, false)));
 }
 
+/**
+ * The partitions, seats and count of one `tenure run --partitions`.
+ *
+ * @typedef {{name: string, partitions: Election[], count: Election | undefined}} Family
+ */
+
+/** Replaces the healthy members of each family with one entry. @param {Election[]} elections @returns {(Election | Family)[]} */
+function grouped(elections) {
+  /** @type {Map<string, Family>} */
+  const families = new Map();
+  for (const { election } of elections) {
+    const name = election.match(/^(.+)\/seat\/\d+$/)?.[1];
+    if (name) families.set(name, { name, partitions: [], count: model.elections.get(`${name}/count`) });
+  }
+  const listed = new Set();
+  return elections.flatMap((/** @type {Election} */ election) => {
+    const [, name, member] = election.election.match(/^(.+?)\/(seat\/\d+|count|\d+)$/) ?? [];
+    const family = families.get(name);
+    if (family && /^\d/.test(member)) family.partitions.push(election);
+    if (!family || inTrouble(election)) return /** @type {(Election | Family)[]} */ ([election]);
+    if (listed.has(family)) return [];
+    listed.add(family);
+    return [family];
+  });
+}
+
+/** @param {Election[]} elections */
+const detailsOf = (elections) => elections.flatMap((election) => {
+  const detail = model.details.get(election.election)?.detail;
+  return detail?.history ? [detail] : [];
+});
+
+/** The partitions of a family, and how many of them lack a leader although it is running. @param {Family} family */
+function coverage({ partitions, count }) {
+  const total = Number.parseInt(count?.leader?.value ?? '', 10) || partitions.length;
+  const led = partitions.filter((partition) => partition.leader).length;
+  return { total, led, isIll: Boolean(count?.leader) && led < total };
+}
+
+/** @param {Family} family @param {number} begin @param {() => void} draw */
+function familyRow(family, begin, draw) {
+  const { total, led, isIll } = coverage(family);
+  const leaders = [...new Set(family.partitions.flatMap((partition) => partition.leader?.id ?? []))].sort();
+  const expand = (/** @type {Event} */ event) => {
+    event.preventDefault();
+    model.filter = `${family.name}/`;
+    /** @type {HTMLInputElement} */ (document.getElementById('filter')).value = model.filter;
+    draw();
+  };
+  return { kind: isIll ? 'ill' : led ? undefined : 'quiet', cells: [
+    make('a', { href: '#/', title: 'Show each partition', onclick: expand }, `${family.name}/…`),
+    led ? make('span', { title: leaders.join(', ') }, make('span', { class: 'dot' }, '●'), ` ${leaders.join(', ')}`) : make('span', { class: 'quiet' }, '○ idle'),
+    make('span', { class: isIll ? 'bad' : 'quiet' }, `${led} of ${total} partitions led`),
+    '–', '–', '–', '–', null, longestGap(detailsOf(family.partitions), begin),
+  ] };
+}
+
+/** @param {Election} election @param {{begin: number, name: string}} window */
+function electionRow(election, window) {
+  const name = election.election;
+  const details = detailsOf([election]);
+  const state = condition(election);
+  const isQuiet = state === 'idle' || state === 'unknown';
+  const isFresh = Date.now() - (election.told ?? 0) < 1000;
+  const isKnown = election.view !== 'unknown';
+  return { kind: isQuiet ? 'quiet' : state !== 'led' ? 'ill' : isFresh ? 'fresh' : undefined, cells: [
+    make('a', { href: link(name), title: name }, name),
+    make('span', {}, election.paused && [paused(), ' '], leaderOf(election)),
+    isKnown && workState(name) || '–',
+    election.leader?.token ?? '–',
+    election.leader ? since(election.leader.since) : '–',
+    lease(election),
+    election.candidates && !isQuiet ? Math.max(0, election.candidates - (election.leader ? 1 : 0)) : '–',
+    model.jobs.has(name) ? runCells(name, RUNS_IN_LIST) : details[0] && past(details[0], window),
+    longestGap(details, window.begin),
+  ] };
+}
+
 /** @param {Wishes} wishes */
-export function electionsPage({ learn, draw }) {
+export function electionsPage({ learn, loadRuns, draw }) {
   const place = (/** @type {Election} */ election) => CONDITIONS.indexOf(condition(election));
   const all = [...model.elections.values()].sort((a, b) => place(a) - place(b) || (a.election < b.election ? -1 : 1));
-  const found = all.filter((election) => election.election.includes(model.filter) && (!model.onlyTrouble || inTrouble(election)));
+  const matching = all.filter((election) => election.election.includes(model.filter));
+  const isIll = (/** @type {Election | Family} */ entry) => ('partitions' in entry ? coverage(entry).isIll : inTrouble(entry));
+  const entries = model.filter ? matching : grouped(matching);
+  const found = [...entries.filter(isIll), ...entries.filter((entry) => !model.onlyTrouble && !isIll(entry))];
   const shown = found.slice(0, model.rows);
-  shown.slice(0, DRAWN).forEach((election) => learn(election.election));
-  const details = shown.map((election) => model.details.get(election.election)?.detail);
-  const window = windowFor(details.flatMap((detail) => (detail?.history ? [detail] : [])));
-  const rows = shown.map((election, at) => {
-    const detail = details[at];
-    const last = detail?.history ? past(detail, window) : null;
-    const state = condition(election);
-    const isQuiet = state === 'idle' || state === 'unknown';
-    const isFresh = Date.now() - (election.told ?? 0) < 1000;
-    return { kind: isQuiet ? 'quiet' : state !== 'led' ? 'ill' : isFresh ? 'fresh' : undefined, cells: [
-      make('a', { href: link(election.election), title: election.election }, election.election),
-      make('span', {}, election.paused && [paused(), ' '], leaderOf(election)),
-      election.leader?.token ?? '–',
-      election.leader ? since(election.leader.since) : '–',
-      lease(election),
-      election.candidates == null || isQuiet ? '–' : Math.max(0, election.candidates - (election.leader ? 1 : 0)),
-      last?.picture, last?.gap,
-    ] };
-  });
+  const drawn = shown.flatMap((entry) => ('partitions' in entry ? entry.partitions : [entry])).slice(0, DRAWN);
+  for (const { election } of drawn) {
+    learn(election);
+    loadRuns(election);
+  }
+  const window = windowFor(detailsOf(drawn.filter(({ election }) => !model.jobs.has(election))));
+  const rows = shown.map((entry) => ('partitions' in entry ? familyRow(entry, window.begin, draw) : electionRow(entry, window)));
   const search = make('input', { type: 'search', id: 'filter', placeholder: 'Filter by name ( / )', 'aria-label': 'Filter by name', 'aria-keyshortcuts': '/', value: model.filter,
     oninput: (/** @type {any} */ event) => { model.filter = event.target.value; draw(); } });
   const trouble = make('input', { type: 'checkbox', checked: model.onlyTrouble, onchange: (/** @type {any} */ event) => { model.onlyTrouble = event.target.checked; draw(); } });
   /** @type {[string, string][]} */
-  const heads = [['Election', 'name'], ['Leader', 'name'], ['Token', 'short'], ['For', 'short'], ['Lease', 'short'], ['Waiting', 'short'], [window.name, 'wide'], ['Failover time', 'short']];
+  const heads = [['Election', 'name'], ['Leader', 'name'], ['Work', 'short'], ['Token', 'short'], ['For', 'short'], ['Lease', 'short'], ['Waiting', 'short'], [window.name, 'wide'], ['Longest gap', 'short']];
   const more = found.length > shown.length && make('p', {}, make('button', { onclick: () => { model.rows += 200; draw(); } }, `Show more: ${found.length - shown.length} are left`));
   const none = all.length ? 'No election matches.' : ['No elections yet. This starts one: ', make('code', {}, commandLine('tenure campaign NAME'))];
   return [make('h1', {}, 'Elections'), summary(all),
     make('div', { class: 'tools' }, search, make('label', {}, trouble, ' only those in trouble'),
-      make('span', { class: 'quiet' }, found.length < all.length && `${found.length} of ${all.length}`)),
+      make('span', { class: 'quiet' }, (model.filter || model.onlyTrouble) && `${found.length} of ${all.length}`)),
     rows.length ? table(heads, rows, 'elections') : make('p', { class: 'quiet' }, none), more];
 }
 
 /** @param {string} name @param {Wishes} wishes */
-export function electionPage(name, { learn, ask }) {
+export function electionPage(name, { learn, loadRuns, ask }) {
   learn(name);
+  loadRuns(name);
   const known = model.details.get(name);
   const title = make('h1', {}, name);
   if (!known?.detail) return [title, make('p', { class: 'quiet' }, known?.missing ?? 'Asking …')];
   const detail = { ...known.detail, ...model.elections.get(name), gap_ms: known.detail.gap_ms, idle_ms: known.detail.idle_ms };
+  const work = detail.view !== 'unknown' && workState(name);
   const facts = make('dl', {},
+    work && fact('Work', work),
     fact('Leader', leaderOf(detail)), fact('Token', String(detail.leader?.token ?? '–')),
     fact('For', detail.leader ? since(detail.leader.since) : '–'), fact('Lease', lease(detail)),
     detail.paused && fact('Paused', make('span', { class: 'bad' }, '❚❚ elects no new leader')),
     detail.handover && fact('Asked', `to hand over${detail.handover.to ? ` to ${detail.handover.to}` : ''}`),
     detail.revoked && fact('Evicted', 'the successor waits until this leader has stopped'));
-  if (!detail.history) return [title, facts, make('p', { class: 'quiet' }, 'This store reports only who leads.')];
+  if (!detail.history) return [title, facts, runsSection(name), make('p', { class: 'quiet' }, 'This store does not report who waits or who led before.')];
   const waiting = detail.waiting.filter((candidate) => candidate.id !== detail.leader?.id);
   const act = (/** @type {Word} */ word, /** @type {string} */ text) => make('button', { onclick: () => ask(word, name) }, text);
   const former = [...detail.history].reverse().map((tenure) => ({ cells: [
-    tenure.id, tenure.token, clock(tenure.started), span(Date.parse(tenure.ended ?? '') - Date.parse(tenure.started)), tenure.reason, gapBefore(tenure),
+    tenure.id, tenure.token, clock(tenure.started),
+    span(Date.parse(tenure.led_until ?? tenure.ended ?? '') - Date.parse(tenure.started)) + (tenure.unknown_ms ? `, then ${span(tenure.unknown_ms)} unknown` : ''),
+    tenure.reason, gapBefore(tenure),
   ] }));
   const row = (/** @type {import('./model.js').Waiting} */ candidate) => ({ cells: [
     candidate.id, candidate.value === candidate.id ? '' : candidate.value, candidate.priority, candidate.rank, candidate.eligible ? 'may lead' : make('span', { class: 'bad' }, 'may not lead now'),
@@ -147,7 +222,7 @@ export function electionPage(name, { learn, ask }) {
   return [title, facts,
     make('div', { class: 'tools' }, detail.leader && !detail.paused && waiting.length > 0 && act('transfer', 'Hand over …'),
       detail.paused ? act('resume', 'Resume …') : act('pause', 'Pause …'), detail.leader && act('evict', 'Evict the leader …')),
-    gantt(detail), steps(detail),
+    runsSection(name), gantt(detail), steps(detail),
     make('h2', {}, 'Who waits'),
     waiting.length ? table([['Candidate', 'name'], ['Value', 'name'], ['Priority', 'short'], ['Rank', 'short'], ['', 'short']], waiting.map(row))
       : make('p', { class: 'quiet' }, detail.leader ? 'No other candidate: if the leader fails, the election stays without one.' : 'No candidate contends.'),

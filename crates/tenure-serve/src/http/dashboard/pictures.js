@@ -5,7 +5,7 @@ import { leaseOf } from './model.js';
 
 /** @typedef {import('./model.js').Past} Past */
 /** @typedef {import('./model.js').Detail} Detail */
-/** @typedef {Past & {from: number, to: number, failover: number}} Tenure */
+/** @typedef {Past & {from: number, to: number, failover: number, gap: number}} Tenure */
 /** @typedef {Node | string | number | false | null | undefined} Piece */
 
 const DAY = 24 * 3600 * 1000;
@@ -34,6 +34,12 @@ export function make(tag, attributes = {}, ...children) {
   }
   return element;
 }
+
+/** @param {string} election */
+export const link = (election) => `#/election/${encodeURIComponent(election)}`;
+
+/** A labelled figure. @param {string} name @param {(Piece | Piece[])[]} value */
+export const fact = (name, ...value) => make('div', {}, make('dt', {}, name), make('dd', {}, ...value));
 
 /** `85 ms`, `3.9 s`, `4m 12s`, `3d 4h`. @param {number | null | undefined} ms */
 export function span(ms) {
@@ -99,9 +105,9 @@ function tenuresOf(detail) {
   return all.map((tenure, place) => {
     const from = Date.parse(tenure.started);
     const next = all[place + 1];
-    const ended = tenure.ended ? Date.parse(tenure.ended) : Date.now();
-    const to = next?.gap_ms == null ? ended : Date.parse(next.started) - next.gap_ms;
-    return { ...tenure, from, to: Math.max(from, Math.min(to, ended)), failover: next?.idle_ms === 0 ? next.gap_ms ?? 0 : 0 };
+    const to = tenure.ended ? Date.parse(tenure.led_until ?? tenure.ended) : Date.now();
+    const gap = next?.gap_ms ?? 0;
+    return { ...tenure, from, to: Math.max(from, to), gap, failover: next?.idle_ms === 0 ? gap : 0 };
   });
 }
 
@@ -134,12 +140,19 @@ const ledBar = (tenure) => ({
   title: `${tenure.id} led for ${span(tenure.to - tenure.from)} with token ${tenure.token}${tenure.reason ? `: ${tenure.reason}` : ''}`,
 });
 
+/** When the gap after a tenure began. @param {Tenure} tenure */
+const gapStart = (tenure) => tenure.to + (tenure.unknown_ms ?? 0);
+
 /** @param {Tenure[]} tenures */
 const gapBars = (tenures) => tenures.filter((tenure) => tenure.failover >= SEEN)
-  .map(({ to, failover }) => ({ kind: 'gap', from: to, to: to + failover, title: `the failover took ${span(failover)}` }));
+  .map((tenure) => ({ kind: 'gap', from: gapStart(tenure), to: gapStart(tenure) + tenure.failover, title: `the failover took ${span(tenure.failover)}` }));
 
-/** How long all failovers took since then. @param {Tenure[]} tenures @param {number} begin */
-const failovers = (tenures, begin) => tenures.reduce((sum, { to, failover }) => sum + Math.max(0, to + failover - Math.max(begin, to)), 0);
+/** Time that no node witnessed. @param {Tenure[]} tenures */
+const unknownBars = (tenures) => tenures.filter((tenure) => tenure.unknown_ms)
+  .map((tenure) => ({ kind: 'unknown', from: tenure.to, to: gapStart(tenure), title: `unknown for ${span(tenure.unknown_ms)}: no node witnessed this time` }));
+
+/** The tenures that reach into the time since `begin`, with what followed them. @param {Detail} detail @param {number} begin */
+const tenuresSince = (detail, begin) => tenuresOf(detail).filter((tenure) => gapStart(tenure) + tenure.gap >= begin);
 
 /** The shortest stretch of the past that shows all there is of these elections, at most a day. @param {Detail[]} details */
 export function windowFor(details) {
@@ -148,12 +161,33 @@ export function windowFor(details) {
   return { begin: Date.now() - length, name: `Last ${name}` };
 }
 
-/** The past of an election in one line, and how long its failovers took. @param {Detail} detail @param {{begin: number, name: string}} window */
+/** The past of an election in one line. @param {Detail} detail @param {{begin: number, name: string}} window */
 export function past(detail, { begin, name }) {
-  const late = tenuresOf(detail).filter((tenure) => tenure.to + tenure.failover > begin);
-  const gap = failovers(late, begin);
-  const picture = strip([...late.map(ledBar), ...gapBars(late)], begin, `${name}: ${late.length} tenures, ${span(gap)} in failovers`);
-  return { picture, gap: gap > 0 ? span(gap) : late.some((tenure) => tenure.idle_ms === 0) ? '< 1 ms' : '–' };
+  const tenures = tenuresSince(detail, begin);
+  return strip([...tenures.map(ledBar), ...unknownBars(tenures), ...gapBars(tenures)], begin, `${name}: ${tenures.length} tenures`);
+}
+
+/**
+ * The longest time without a leader between two tenures. Jobs, locks and other idle elections are free between
+ * their runs, so only their failovers count.
+ *
+ * @param {Detail[]} details
+ * @param {number} begin
+ */
+export function longestGap(details, begin) {
+  const gaps = details.flatMap((detail) => {
+    const isContinuous = detail.work ? detail.work.kind === 'service' : detail.leader;
+    const tenures = tenuresSince(detail, begin);
+    return tenures.flatMap((tenure, index) => {
+      if (tenure.unknown_ms) return [Infinity];
+      const next = tenures[index + 1];
+      return next && (isContinuous || next.idle_ms === 0) ? [tenure.gap] : [];
+    });
+  });
+  if (!gaps.length) return '–';
+  const longest = Math.max(...gaps);
+  if (longest === Infinity) return 'unknown';
+  return longest > 0 ? span(longest) : '< 1 ms';
 }
 
 /** Who led when: a line for each candidate, over what is kept, at most a day. @param {Detail} detail */
@@ -161,18 +195,20 @@ export function gantt(detail) {
   const tenures = tenuresOf(detail);
   if (!tenures.length) return [];
   const begin = Math.max(Date.now() - DAY, tenures[0].from);
-  const late = tenures.filter((tenure) => tenure.to + tenure.failover >= begin);
+  const late = tenuresSince(detail, begin);
   const rows = [...new Set(late.map((tenure) => tenure.id))].sort().map((id) => {
     const own = late.filter((tenure) => tenure.id === id);
     const led = own.reduce((sum, tenure) => sum + Math.max(0, tenure.to - Math.max(begin, tenure.from)), 0);
     return { cells: /** @type {Piece[]} */ ([id, span(led), strip(own.map(ledBar), begin, `${id} led ${own.length} times, ${span(led)} together`)]) };
   });
-  const gap = failovers(late, begin);
-  if (gap > 0) rows.push({ cells: [make('em', {}, 'failovers'), span(gap), strip(gapBars(late), begin, `failovers took ${span(gap)}`)] });
+  for (const [name, bars] of Object.entries({ failovers: gapBars(late), unknown: unknownBars(late) })) {
+    const total = span(bars.reduce((sum, bar) => sum + bar.to - bar.from, 0));
+    if (bars.length) rows.push({ cells: [make('em', {}, name), total, strip(bars, begin, `${name}: ${total} in total`)] });
+  }
   const [now, time] = [Date.now(), (/** @type {number} */ at) => new Date(at).toLocaleTimeString([], { hour: '2-digit', minute: '2-digit', second: now - begin < 600_000 ? '2-digit' : undefined })];
   const axis = make('div', { class: 'axis', 'aria-hidden': 'true' }, [0, 1, 2, 3].map((part) => make('span', {}, time(begin + part * (now - begin) / 4))), make('span', {}, 'now'));
   rows.push({ cells: ['', '', axis] });
-  return [make('h2', {}, `Who led in the last ${now - begin < DAY - 1000 ? span(now - begin) : '24 hours'}`), table([['Candidate', 'name'], ['Led for', 'short'], ['', 'wide']], rows, 'gantt')];
+  return [make('h2', {}, `Who led in the last ${now - begin < DAY - 1000 ? span(now - begin) : '24 hours'}`), table([['Candidate', 'name'], ['In total', 'short'], ['', 'wide']], rows, 'gantt')];
 }
 
 /** @type {['noticed_ms' | 'quorum_led_ms' | 'granted_ms' | 'told_ms', string][]} */
@@ -181,8 +217,10 @@ const STEPS = [['noticed_ms', 'Saw the death'], ['quorum_led_ms', 'New quorum le
 /** Where the time of the latest failovers went. @param {Detail} detail */
 export function steps(detail) {
   const names = new Map(tenuresOf(detail).filter((tenure) => tenure.idle_ms === 0).map((tenure) => [tenure.token, tenure.id]));
-  const rows = detail.timings.filter((timing) => names.has(timing.token)).reverse().slice(0, 10).map((timing) => {
-    const whole = Math.max(...STEPS.map(([step]) => timing[step] ?? 0)) || 1;
+  const timings = detail.timings.filter((timing) => names.has(timing.token)).reverse().slice(0, 10);
+  // One scale for all rows, so that their bars can be compared.
+  const whole = Math.max(...timings.flatMap((timing) => STEPS.map(([step]) => timing[step] ?? 0))) || 1;
+  const rows = timings.map((timing) => {
     let before = 0;
     const bars = STEPS.flatMap(([step, word], place) => {
       const after = timing[step];

@@ -1,0 +1,262 @@
+//! `tenure jobs`: the last result of every job, or the runs of one.
+
+use clap::Args;
+use tenure_command::{
+    ask::{self, Asker},
+    cluster::Cluster,
+    error::{Exit, Failure, Outcome},
+    global::Global,
+    help::{asking, epilogue},
+    output::{
+        Output,
+        human::{self, Paint},
+        json, time,
+    },
+    place::{self, Place},
+};
+use tenure_core::{
+    ElectionName, WallTime,
+    work::{Job, JobHealth, Run, RunResult},
+};
+use tenure_quorum::{
+    clock,
+    wire::{ElectionLine, JobQuery},
+};
+use tenure_serve::work::{self as shared, JobEntry, WorkView};
+
+use crate::work::{self, Record, Summary};
+
+/// Show the last result of every job, or the runs of one
+///
+/// Failed and overdue jobs come first. A run is lost if its host or lease went away before it had
+/// a result. Instances that only found the slot taken are not runs.
+#[derive(Debug, Args)]
+#[command(after_help = epilogue(
+    &[
+        ("tenure jobs", "one row per job"),
+        ("tenure jobs nightly", "its runs, the latest first"),
+        ("tenure jobs --prefix eu/ --json", "one JSON array"),
+    ],
+    &asking(&[
+        (Exit::Yes, "listed, whatever the results; `tenure check NAME` judges them"),
+        (Exit::NotFound, "no such job"),
+    ]),
+))]
+pub(crate) struct JobsArgs {
+    /// Name of the job [default: list all]
+    name: Option<ElectionName>,
+    /// List only jobs whose name starts with this
+    #[arg(long, value_name = "PREFIX", conflicts_with = "name")]
+    prefix: Option<String>,
+}
+
+/// Runs the command.
+pub(crate) async fn run(args: &JobsArgs, global: &Global, output: Output) -> Outcome {
+    match &args.name {
+        Some(name) => show_one(name, global, output).await?,
+        None => show_all(args.prefix.as_deref().unwrap_or_default(), global, output).await?,
+    }
+    Ok(Exit::Yes)
+}
+
+async fn show_all(prefix: &str, global: &Global, output: Output) -> Outcome<()> {
+    let mut objects = Vec::new();
+    for place in place::all(global)? {
+        let mut jobs = match &place {
+            Place::Store(url) => work::list(url, prefix, global).await?.into_iter().collect(),
+            Place::Cluster(cluster) => list(cluster, prefix, global).await?,
+        };
+        let now = clock::wall();
+        shared::sort_jobs(&mut jobs, now);
+        if output.json {
+            objects.extend(jobs.iter().map(|(name, record)| {
+                let mut job =
+                    shared::job(name, record.as_ref().map_err(String::as_str), false, now);
+                json::put_place(&mut job, place.tag(global).as_deref());
+                job
+            }));
+            continue;
+        }
+        place.say(global);
+        if jobs.is_empty() {
+            output.talk("no jobs yet; tenure run NAME --once-per 1d -- COMMAND runs one");
+        } else {
+            output.data(&jobs_table(&jobs, now, output.paint()))?;
+        }
+        for error in jobs.iter().filter_map(|(_, record)| record.as_ref().err()) {
+            output.talk(error);
+        }
+    }
+    if output.json {
+        output.data(&json::text(&objects))?;
+    }
+    Ok(())
+}
+
+async fn list(cluster: &Cluster, prefix: &str, global: &Global) -> Outcome<Vec<JobEntry>> {
+    let asker = Asker::connect(cluster, global.patience()).await?;
+    asker.confirm().await?;
+    let mut query = JobQuery { prefix: prefix.to_owned(), ..JobQuery::default() };
+    let mut jobs = Vec::new();
+    loop {
+        let page = asker.client().jobs(query.clone()).await;
+        let (lines, more) = page.map_err(|error| ask::unanswered(&error))?;
+        query.after = lines.last().map(|line| line.election.clone());
+        for line in lines {
+            jobs.extend(record_of(&line)?.map(|record| (line.election, record)));
+        }
+        if !more || query.after.is_none() {
+            return Ok(jobs);
+        }
+    }
+}
+
+fn record_of(line: &ElectionLine) -> Outcome<Option<Record>> {
+    if line.sighting.view == tenure_core::View::Unknown {
+        return Err(ask::no_quorum(line.sighting.reason.as_deref().unwrap_or("no quorum")));
+    }
+    Ok(WorkView::of(line, clock::wall()).and_then(WorkView::job).cloned().map(Ok))
+}
+
+async fn show_one(name: &ElectionName, global: &Global, output: Output) -> Outcome<()> {
+    let place = place::of(name, global).await?;
+    let record = match &place {
+        Place::Store(url) => work::read(url, name, global).await?,
+        Place::Cluster(cluster) => {
+            let asker = Asker::connect(cluster, global.patience()).await?;
+            asker.confirm().await?;
+            record_of(&asker.brief(name).await?.line)?
+        }
+    };
+    let record = record.ok_or_else(|| {
+        let why = "no run was recorded under this name; older versions of tenure record none";
+        Failure::new(Exit::NotFound, format!("there is no job {name}"), why, "tenure jobs")
+    })?;
+    let now = clock::wall();
+    if output.json {
+        let mut job = shared::job(name, record.as_ref().map_err(String::as_str), true, now);
+        json::put_place(&mut job, place.tag(global).as_deref());
+        return output.data(&json::text(&job));
+    }
+    match &record {
+        Ok(job) => output.data(&runs_table(name, job, now, output.paint())),
+        Err(error) => output.data(error),
+    }
+}
+
+fn jobs_table(jobs: &[JobEntry], now: WallTime, paint: Paint) -> String {
+    let row = |(name, record): &JobEntry| {
+        let last = record.as_ref().ok().and_then(|job| Some((job, job.last_run()?)));
+        let Some((job, run)) = last else {
+            return [name.as_str(), "-", "-", "-", "-", &paint.bad("unreadable")]
+                .map(String::from)
+                .to_vec();
+        };
+        let result = match job.health(now) {
+            JobHealth::Overdue if run.result == RunResult::Running => paint.bad("overdue, running"),
+            JobHealth::Overdue => paint.bad("overdue"),
+            JobHealth::Failed | JobHealth::Running | JobHealth::Succeeded => result(run, paint),
+        };
+        vec![
+            name.to_string(),
+            run.host.to_string(),
+            time::clock(run.started, now),
+            duration(run, now),
+            last_success(job, now),
+            result,
+        ]
+    };
+    let rows: Vec<_> = jobs.iter().map(row).collect();
+    human::table(&["job", "host", "started", "took", "last success", "result"], &rows, paint)
+}
+
+fn runs_table(name: &ElectionName, job: &Job, now: WallTime, paint: Paint) -> String {
+    let state = Summary::new(WorkView::Job(job), now).paint(paint);
+    let expected =
+        job.expect_every().map(|every| format!("   expected every {}", time::span(every)));
+    let row = |run: &Run| {
+        let slot = Some(run.slot.as_str()).filter(|slot| !slot.is_empty());
+        vec![
+            slot.unwrap_or("-").to_owned(),
+            run.attempt.to_string(),
+            run.host.to_string(),
+            run.token.to_string(),
+            time::clock(run.started, now),
+            duration(run, now),
+            result(run, paint),
+        ]
+    };
+    let rows: Vec<_> = job.runs().iter().rev().map(row).collect();
+    let head = ["slot", "attempt", "host", "token", "started", "took", "result"];
+    format!(
+        "{}   {state}   last success {}{}\n{}",
+        paint.strong(name),
+        last_success(job, now),
+        expected.unwrap_or_default(),
+        human::table(&head, &rows, paint)
+    )
+}
+
+fn result(run: &Run, paint: Paint) -> String {
+    match run.result {
+        RunResult::Running | RunResult::Succeeded => run.result.to_string(),
+        RunResult::Failed(_) | RunResult::TimedOut | RunResult::Lost => paint.bad(run.result),
+    }
+}
+
+fn duration(run: &Run, now: WallTime) -> String {
+    run.duration(now).map_or_else(|| String::from("-"), time::span)
+}
+
+fn last_success(job: &Job, now: WallTime) -> String {
+    job.last_success().map_or_else(|| String::from("never"), |run| work::ago(run, now))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tenure_core::{
+        Token,
+        work::{ExitStatus, Work, WorkReport},
+    };
+
+    use super::*;
+
+    fn minute(count: u64) -> WallTime {
+        WallTime::from_micros(count * 60_000_000)
+    }
+
+    /// One run every ten minutes, each of which takes one.
+    fn job(results: &[RunResult], expect_every: Option<Duration>) -> Job {
+        let mut work = Work::default();
+        for (index, result) in (1..).zip(results) {
+            let run =
+                Run::start(&format!("v{index}"), 1, "db1", Token::new(index), minute(10 * index));
+            let run = run.finish(*result, minute(10 * index + 1));
+            work.apply(WorkReport::Run { run, expect_every }, Job::MAX_RUNS);
+        }
+        work.job.unwrap()
+    }
+
+    #[test]
+    fn problems_come_first() {
+        let failed = [RunResult::Succeeded, RunResult::Failed(Some(ExitStatus::Code(3)))];
+        let mut jobs: Vec<JobEntry> = [
+            ("a-good", Ok(job(&[RunResult::Succeeded], None))),
+            ("b-late", Ok(job(&[RunResult::Succeeded], Some(Duration::from_secs(60))))),
+            ("c-failed", Ok(job(&failed, None))),
+            ("d-foreign", Err(String::from("not JSON"))),
+        ]
+        .map(|(name, record)| (name.parse().unwrap(), record))
+        .into();
+        shared::sort_jobs(&mut jobs, minute(30));
+        insta::assert_snapshot!(jobs_table(&jobs, minute(30), Paint::default()), @r"
+        job        host  started    took   last success  result
+        d-foreign  -     -          -      -             unreadable
+        c-failed   db1   00:20:00Z  1m 0s  19m 0s ago    failed with code 3
+        b-late     db1   00:10:00Z  1m 0s  19m 0s ago    overdue
+        a-good     db1   00:10:00Z  1m 0s  19m 0s ago    succeeded
+        ");
+    }
+}

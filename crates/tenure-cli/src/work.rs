@@ -1,0 +1,132 @@
+//! Jobs and services in words, and their records in external stores.
+
+use std::collections::BTreeMap;
+
+use tenure::{Elector, Error};
+use tenure_command::{
+    error::{Exit, Failure, Outcome},
+    global::Global,
+    output::{
+        human::{Paint, count},
+        time,
+    },
+    store,
+};
+use tenure_core::{
+    ElectionName, View, WallTime,
+    backend::{StoreError, StoreUrl},
+    work::{Job, JobHealth, Run, RunResult, ServiceStatus},
+};
+use tenure_serve::work::WorkView;
+
+/// A job's record, or why it is unreadable.
+pub(crate) type Record = Result<Job, String>;
+
+/// The state of an election's work in one phrase.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Summary {
+    pub(crate) text: String,
+    pub(crate) is_problem: bool,
+}
+
+impl Summary {
+    pub(crate) fn new(work: WorkView<'_>, now: WallTime) -> Self {
+        let text = match work {
+            WorkView::Service(status) => service(status, now),
+            WorkView::Stopped => String::from("stopped"),
+            WorkView::Job(record) => job(record, now),
+            WorkView::Lock => String::from("lock"),
+        };
+        Self { text, is_problem: work.is_problem(now) }
+    }
+
+    /// The text, coloured if it is a problem.
+    pub(crate) fn paint(&self, paint: Paint) -> String {
+        if self.is_problem { paint.bad(&self.text) } else { self.text.clone() }
+    }
+
+    /// An unreadable record is ignored while somebody leads: that may be a service, whose user
+    /// has no right to read run records.
+    pub(crate) fn of_record(record: &Record, view: &View, now: WallTime) -> Option<Self> {
+        match record {
+            Ok(job) => Some(Self::new(WorkView::Job(job), now)),
+            Err(_) if *view != View::Vacant => None,
+            Err(_) => Some(Self { text: String::from("unreadable run record"), is_problem: true }),
+        }
+    }
+}
+
+fn service(status: &ServiceStatus, now: WallTime) -> String {
+    let state = if status.is_restarting(now) { "restarting" } else { status.state.as_str() };
+    let mut parts = vec![state.to_owned()];
+    parts.extend(status.last_exit.map(|exit| format!("last exit with {exit}")));
+    if status.restarts > 0 {
+        parts.push(count(status.restarts as usize, "restart"));
+    }
+    parts.join(", ")
+}
+
+fn job(job: &Job, now: WallTime) -> String {
+    let Some(run) = job.last_run() else { return String::from("no runs") };
+    let is_overdue = job.health(now) == JobHealth::Overdue;
+    let prefix = if is_overdue { "overdue, " } else { "" };
+    match run.result {
+        RunResult::Running => format!("{prefix}running for {}", time::span(now.since(run.started))),
+        RunResult::Succeeded if is_overdue => format!("{prefix}last success {}", ago(run, now)),
+        RunResult::Failed(Some(_)) => format!("{}, {}", run.result, ago(run, now)),
+        result => format!("{result} {}", ago(run, now)),
+    }
+}
+
+/// How long ago a run ended, or started if its end is unknown.
+pub(crate) fn ago(run: &Run, now: WallTime) -> String {
+    format!("{} ago", time::span(now.since(run.ended.unwrap_or(run.started))))
+}
+
+/// The records of all jobs with this prefix in an external store.
+pub(crate) async fn list(
+    url: &StoreUrl,
+    prefix: &str,
+    global: &Global,
+) -> Outcome<BTreeMap<ElectionName, Record>> {
+    let elector = connect(url, global).await?;
+    let jobs = list_with(&elector, prefix).await;
+    elector.close();
+    jobs
+}
+
+/// Like [`list`], over a connection that is already open.
+pub(crate) async fn list_with(
+    elector: &Elector,
+    prefix: &str,
+) -> Outcome<BTreeMap<ElectionName, Record>> {
+    let jobs = elector.jobs(prefix).await.map_err(|error| unavailable(&error))?;
+    let record = |job: Result<Job, StoreError>| job.map_err(|error| error.to_string());
+    Ok(jobs.into_iter().map(|(name, job)| (name, record(job))).collect())
+}
+
+/// The record of one job in an external store. None if the election is not a job.
+pub(crate) async fn read(
+    url: &StoreUrl,
+    name: &ElectionName,
+    global: &Global,
+) -> Outcome<Option<Record>> {
+    let elector = connect(url, global).await?;
+    let job = elector.job(name.as_str()).await;
+    elector.close();
+    match job {
+        Ok(job) => Ok(job.map(Ok)),
+        Err(Error::Work(error @ StoreError::Refused { .. })) => Ok(Some(Err(error.to_string()))),
+        Err(error) => Err(unavailable(&error)),
+    }
+}
+
+async fn connect(url: &StoreUrl, global: &Global) -> Outcome<Elector> {
+    let elector = store::elector(global).only_looks(true).connect(url.expose()).await;
+    elector.map_err(|error| store::failed(&error))
+}
+
+fn unavailable(error: &Error) -> Failure {
+    let next = "check that the store runs; if it cannot list its jobs, name one: tenure jobs NAME";
+    Failure::new(Exit::Unavailable, "cannot read the run records", error, next)
+}

@@ -1,0 +1,203 @@
+//! Every view shows whether the work runs: commands, JSON, metrics and the dashboard.
+
+use std::{fs, net::TcpStream, sync::Arc};
+
+use serde_json::json;
+
+use crate::support::{
+    Cluster,
+    browser::Browser,
+    cluster::Plan,
+    command::Call,
+    ports::free_address,
+    prometheus::until,
+    schema::Description,
+    tenure,
+    web::Web,
+    wrapper::{MEEK, Wrapper},
+};
+
+fn one_node() -> Cluster {
+    let cluster = Plan::new(1).without_candidates().with("--http=127.0.0.1:0").start();
+    wait_for_work_reports(&|words| cluster.tenure(words));
+    cluster
+}
+
+/// A new cluster accepts reports only after it has raised its version.
+pub(crate) fn wait_for_work_reports(tenure: &dyn Fn(&str) -> Call) {
+    until("the cluster accepts reports", || {
+        let version = tenure("cluster status --wait 20s --json").ok().json()["version"].as_u64();
+        (version >= Some(4)).then_some(())
+    });
+}
+
+/// Runs the jobs `archive`, which succeeds, `invoices`, which fails, and `reports`, which is overdue.
+fn run_three_jobs(tenure: &impl Fn(&str) -> Call) {
+    let run =
+        |words: &str, script: &str| tenure(&format!("run {words} -- sh -c")).arg(script).run();
+    run("reports --once-per v1 --expect-every 1s", "true").expect(0);
+    run("archive --once-per v1 --expect-every 26h", "true").expect(0);
+    run("invoices --once-per v1", "true").expect(0);
+    run("invoices --once-per v2", "exit 3").expect(3);
+    // An instance that finds the slot taken is not a run.
+    run("archive --once-per v1 --expect-every 26h", "true").expect(0);
+    until("reports is overdue", || (tenure("check reports").run().code == Some(2)).then_some(()));
+}
+
+fn commands_show_the_three_jobs(tenure: &impl Fn(&str) -> Call) {
+    let table = tenure("jobs").ok().out;
+    let rows: Vec<_> = table.lines().skip(1).collect();
+    let expected =
+        [("invoices", "failed with code 3"), ("reports", "overdue"), ("archive", "succeeded")];
+    assert_eq!(rows.len(), expected.len(), "{table}");
+    for (row, (name, result)) in rows.iter().zip(expected) {
+        assert!(row.starts_with(name) && row.ends_with(result), "{table}");
+        assert!(tenure(&format!("status {name}")).run().out.contains(result));
+        let list = tenure("ls").ok();
+        assert!(
+            list.out.lines().any(|row| row.starts_with(name) && row.contains(result)),
+            "{list:?}"
+        );
+        assert!(!list.err.contains("forget"), "{list:?}");
+    }
+
+    let invoices = tenure("jobs invoices --json").ok().json();
+    assert_eq!(invoices["state"], "failed");
+    assert_eq!(invoices["runs"][1]["exit_code"], 3);
+    assert_eq!(invoices["last_success"], invoices["runs"][0]);
+    assert_eq!(tenure("jobs archive --json").ok().json()["runs"].as_array().unwrap().len(), 1);
+    assert_eq!(tenure("jobs --prefix rep --json").ok().json()[0]["state"], "overdue");
+    assert_eq!(tenure("status invoices --json").run().json()["work"]["problem"], true);
+    tenure("jobs nothing").run().expect(6);
+
+    assert!(tenure("check archive").ok().out.starts_with("OK: job archive: succeeded"));
+    let failed = tenure("check invoices").run().expect(2).out;
+    assert!(failed.starts_with("CRITICAL: job invoices: failed with code 3"), "{failed}");
+}
+
+#[test]
+fn jobs_on_nodes_show_their_results_and_forget_warns() {
+    let cluster = one_node();
+    let tenure = |words: &str| cluster.tenure(words);
+    run_three_jobs(&tenure);
+    commands_show_the_three_jobs(&tenure);
+
+    let web = Web::of(&cluster, "n1");
+    let description = Description(web.get("/openapi.json").ok());
+    let check = |schema: &str, value| {
+        let schema = json!({ "$ref": format!("#/components/schemas/{schema}") });
+        description.check(&schema, value, "response").unwrap();
+    };
+    let worst = web.get("/v1/jobs?limit=2&runs=true").ok();
+    assert_eq!(worst["more"], true);
+    assert_eq!(worst["jobs"][0], web.get("/v1/jobs/invoices").ok());
+    assert_eq!(worst["jobs"][1]["election"], "reports");
+    check("Job", &worst["jobs"][0]);
+    let detail = web.get("/v1/elections/invoices").ok();
+    check("Detail", &detail);
+
+    let forgotten = tenure("forget archive").ok();
+    assert!(forgotten.err.contains("job archive will run again"), "{forgotten:?}");
+    assert_eq!(web.get("/v1/jobs/archive").problem(404), "no_job");
+}
+
+#[test]
+fn jobs_in_files_show_their_results() {
+    let dir = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", dir.path().display());
+    let tenure = |words: &str| tenure(words).url(&url);
+    run_three_jobs(&tenure);
+    commands_show_the_three_jobs(&tenure);
+}
+
+#[test]
+fn free_lock_is_not_leaderless() {
+    let cluster = one_node();
+    let web = Web::of(&cluster, "n1");
+    cluster.tenure("lock import -- true").ok();
+    assert!(cluster.tenure("check import").ok().out.starts_with("OK: lock import is free"));
+    for path in ["/metrics", "/metrics?election=import"] {
+        let metrics = web.get(path).text;
+        assert!(!metrics.contains(r#"has_leader{election="import"}"#), "{metrics}");
+    }
+}
+
+/// An external store keeps no service state, so the wrapper is the only one that knows.
+#[test]
+fn wrapper_exports_its_own_crash_loop() {
+    let dir = tempfile::tempdir().unwrap();
+    let port = free_address();
+    let words = format!("--url file://{}/elections --forever --http {port}", dir.path().display());
+    let service = Wrapper::spawn(dir.path(), &Arc::default(), "a", "web", &words, "exit 7");
+    service.says("child_started");
+    until("the crash loop has metrics", || {
+        let metrics = Web::at(&port).get("/metrics").text;
+        let expected = [r#"restarting{election="web"} 1"#, r#"last_exit_code{election="web"} 7"#];
+        expected.iter().all(|series| metrics.contains(series)).then_some(())
+    });
+}
+
+/// The names of the rows that have any warm colour, in the order of the page.
+const COLOURED: &str = "[...document.querySelectorAll('#main tbody tr')].filter((row) =>
+  [row, ...row.querySelectorAll('*')].some((element) => {
+    const style = getComputedStyle(element);
+    return [style.color, style.backgroundColor, style.fill].some((colour) => {
+      const [red, , blue] = colour.match(/[\\d.]+/g)?.map(Number) ?? [];
+      return red > blue;
+    });
+  })).map((row) => `${row.sectionRowIndex} ${row.cells[0].innerText}`).join(', ')";
+
+#[test]
+fn three_problems_come_first_among_twenty_healthy_elections() {
+    let cluster = one_node();
+    let web = Web::of(&cluster, "n1");
+    let contend = |number| {
+        web.send(&format!("PUT /v1/elections/api-{number}/candidates/a?ttl_ms=60000"), "", "")
+    };
+    let _healthy: Vec<TcpStream> = (0..20).map(contend).collect();
+    run_three_jobs(&|words: &str| cluster.tenure(words));
+    let fixed = cluster.path().join("fixed");
+    let words = format!("--url {} --forever --ttl 15s", cluster.url());
+    let script = format!("test -e {} || exit 7; {MEEK}", fixed.display());
+    let mut service = Wrapper::spawn(cluster.path(), &cluster.journal, "w", "web", &words, &script);
+
+    let mut browser = Browser::open(&web.url("/"));
+    browser.until("document.querySelectorAll('#main tbody tr').length === 24");
+    browser.until(&format!("{COLOURED} === '0 invoices, 1 reports, 2 web'"));
+    for text in ["failed with code 3", "overdue by", "restarting, code 7", "✓ succeeded"] {
+        browser.shows(text);
+    }
+    until("check finds the crash loop", || {
+        let check = cluster.tenure("check web").run();
+        (check.code == Some(2) && check.out.contains("restarting, last exit with code 7"))
+            .then_some(())
+    });
+
+    browser.eval("location.hash = '#/jobs'");
+    browser.shows("Runs, and how long they took");
+    browser.until(&format!("{COLOURED} === '0 invoices, 1 reports'"));
+    let cells = "[...document.querySelectorAll('tbody tr:first-child :is(i, rect)')]
+        .map((cell) => cell.getAttribute('class')).join(' ')";
+    browser.until(&format!("{cells} === 'succeeded failed succeeded failed'"));
+    // The page follows a new run by itself, and an earlier failure then has no colour.
+    cluster.tenure("run invoices --once-per v3 -- true").ok();
+    browser.until(&format!("{COLOURED} === '0 reports'"));
+
+    let phone = json!({ "width": 360, "height": 740, "deviceScaleFactor": 2, "mobile": false });
+    browser.call("Emulation.setDeviceMetricsOverride", &phone);
+    for (page, text) in
+        [("#/jobs", "overdue by"), ("#/election/invoices", "Longest run"), ("#/", "api-19")]
+    {
+        browser.eval(&format!("location.hash = {}", json!(page)));
+        browser.shows(text);
+        browser.until("document.documentElement.scrollWidth <= innerWidth");
+    }
+
+    // A service whose last instance is gone is not just idle.
+    let from = cluster.journal.mark();
+    fs::write(fixed, "").unwrap();
+    service.says_from(from, "child_started");
+    service.process.kill();
+    browser.shows("✕ stopped");
+    assert!(browser.errors().is_empty(), "{:?}", browser.errors());
+}

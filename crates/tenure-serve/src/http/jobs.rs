@@ -1,0 +1,126 @@
+//! `/v1/jobs` and `/v1/services`: whether the work runs.
+
+use hyper::StatusCode;
+use serde_json::{Value, json};
+use tenure_core::{ElectionName, View, work::Job};
+use tenure_quorum::{
+    clock,
+    wire::{ElectionLine, JobQuery},
+};
+
+use super::{
+    asked::Target,
+    problem::Problem,
+    shape,
+    source::{Source, within},
+};
+use crate::work::{self, JobEntry, WorkView};
+
+/// Maximum number of services in a response.
+const MAX_SERVICES: u32 = 1000;
+
+/// Lists jobs, problems first. With `limit`, problems are also chosen first; without it, the
+/// pages follow the order of names.
+pub(super) async fn list(source: &Source, target: &Target) -> Result<Value, Problem> {
+    target.knows(&["prefix", "after", "limit", "runs"])?;
+    let query = JobQuery {
+        prefix: target.text("prefix").unwrap_or_default().to_owned(),
+        after: target.value_if_any("after")?,
+        limit: target.value_if_any("limit")?,
+        now: clock::wall(),
+        with_runs: target.value_if_any("runs")?.unwrap_or(false),
+    };
+    let (jobs, more) = find(source, &query).await?;
+    let after = jobs.iter().map(|(name, _)| name).max().filter(|_| more && query.limit.is_none());
+    let jobs = jobs.iter().map(|(name, job)| {
+        work::job(name, job.as_ref().map_err(String::as_str), query.with_runs, query.now)
+    });
+    Ok(json!({ "jobs": jobs.collect::<Vec<_>>(), "more": more, "after": after }))
+}
+
+/// The jobs that match, problems first, and whether any were left out.
+pub(super) async fn find(
+    source: &Source,
+    query: &JobQuery,
+) -> Result<(Vec<JobEntry>, bool), Problem> {
+    let mut jobs = Vec::new();
+    let mut more = false;
+    match source {
+        Source::Quorum(client) => {
+            let (lines, left_out) = client.jobs(query.clone()).await?;
+            more = left_out;
+            for line in lines {
+                ensure_current(&line)?;
+                let job = WorkView::of(&line, query.now).and_then(WorkView::job).cloned();
+                jobs.extend(job.map(|job| (line.election, Ok(job))));
+            }
+        }
+        Source::Leases(elector, _) => {
+            let all = within(elector.jobs(&query.prefix)).await?.map_err(Problem::no_quorum)?;
+            let all = all.into_iter().filter(|(name, _)| Some(name) > query.after.as_ref());
+            jobs.extend(all.map(|(name, job)| (name, job.map_err(|error| error.to_string()))));
+        }
+    }
+    work::sort_jobs(&mut jobs, query.now);
+    let limit = query.limit.map_or(usize::MAX, |limit| limit as usize);
+    more |= jobs.len() > limit;
+    jobs.truncate(limit);
+    Ok((jobs, more))
+}
+
+/// One job with all its runs.
+pub(super) async fn one(source: &Source, name: &ElectionName) -> Result<Value, Problem> {
+    let job = read(source, name).await?.ok_or_else(|| {
+        Problem::new(
+            StatusCode::NOT_FOUND,
+            "no_job",
+            format!("there is no job {name}"),
+            "no run was recorded under this name",
+            "GET /v1/jobs lists the jobs",
+        )
+    })?;
+    Ok(work::job(name, job.as_ref().map_err(String::as_str), true, clock::wall()))
+}
+
+/// The record of one job, or why it is unreadable. None if the election is not a job.
+pub(super) async fn read(
+    source: &Source,
+    name: &ElectionName,
+) -> Result<Option<Result<Job, String>>, Problem> {
+    match source {
+        Source::Quorum(client) => {
+            let Some(detail) = client.brief(name).await? else { return Ok(None) };
+            ensure_current(&detail.line)?;
+            Ok(WorkView::of(&detail.line, clock::wall()).and_then(WorkView::job).cloned().map(Ok))
+        }
+        Source::Leases(elector, _) => match within(elector.job(name.as_str())).await? {
+            Ok(job) => Ok(job.map(Ok)),
+            Err(tenure::Error::Work(error @ tenure_core::backend::StoreError::Refused { .. })) => {
+                Ok(Some(Err(error.to_string())))
+            }
+            Err(error) => Err(Problem::no_quorum(error)),
+        },
+    }
+}
+
+/// The elections whose leaders report a service. External stores keep no such reports.
+pub(super) async fn services(source: &Source) -> Result<Value, Problem> {
+    let Source::Quorum(client) = source else {
+        return Err(Problem::only_leases("it does not keep the state of services"));
+    };
+    let (lines, more) = client.watched(MAX_SERVICES).await?;
+    lines.iter().try_for_each(ensure_current)?;
+    let now = clock::wall();
+    let is_service =
+        |line: &&ElectionLine| WorkView::of(line, now).is_some_and(|work| !work.is_intermittent());
+    let services: Vec<_> = lines.iter().filter(is_service).map(shape::line).collect();
+    Ok(json!({ "services": services, "more": more }))
+}
+
+/// A node without a quorum may have missed reports, so its records must not be shown.
+fn ensure_current(line: &ElectionLine) -> Result<(), Problem> {
+    if line.sighting.view == View::Unknown {
+        return Err(Problem::no_quorum(line.sighting.reason.as_deref().unwrap_or("no quorum")));
+    }
+    Ok(())
+}

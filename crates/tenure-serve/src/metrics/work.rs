@@ -1,0 +1,163 @@
+//! Metrics of jobs and services.
+
+use prometheus_client::metrics::{family::Family, gauge::Gauge};
+use tenure_core::{
+    ElectionName, WallTime,
+    work::{Job, RunResult, ServiceStatus},
+};
+
+use super::{FloatGauge, Labels, Scene, Sheet, label};
+use crate::work::WorkView;
+
+/// The gauges, which are set anew for each scrape.
+#[derive(Debug, Default)]
+pub(super) struct WorkMetrics {
+    last_result: Family<Labels, Gauge>,
+    last_success: Family<Labels, FloatGauge>,
+    last_duration: Family<Labels, FloatGauge>,
+    running: Family<Labels, FloatGauge>,
+    attempt: Family<Labels, Gauge>,
+    overdue_at: Family<Labels, FloatGauge>,
+    jobs_left_out: Gauge,
+    state: Family<Labels, Gauge>,
+    restarting: Family<Labels, Gauge>,
+    restarts: Family<Labels, Gauge>,
+    last_exit: Family<Labels, Gauge>,
+    intermittent: Family<Labels, Gauge>,
+}
+
+impl WorkMetrics {
+    pub(super) fn register(&self, sheet: &mut Sheet) {
+        let help = "1 for the result of a job's last finished run: succeeded, failed, timed_out \
+                    or lost; or unreadable, if its record is";
+        sheet.add("tenure_job_last_result", help, self.last_result.clone());
+        let help = "When the last successful run of a job ended";
+        sheet.add("tenure_job_last_success_timestamp_seconds", help, self.last_success.clone());
+        let help = "How long the last finished run of a job took";
+        sheet.add("tenure_job_last_duration_seconds", help, self.last_duration.clone());
+        let help = "How long the current run of a job has taken; absent between runs";
+        sheet.add("tenure_job_running_seconds", help, self.running.clone());
+        let help = "Which attempt at its slot the latest run of a job is, from 1";
+        sheet.add("tenure_job_attempt", help, self.attempt.clone());
+        let help = "When a job with --expect-every becomes overdue";
+        sheet.add("tenure_job_overdue_timestamp_seconds", help, self.overdue_at.clone());
+        let help = "Whether some jobs have no metrics here; failed and overdue ones are kept first";
+        sheet.add("tenure_jobs_left_out", help, self.jobs_left_out.clone());
+        let help = "1 for what the command of a service is doing: starting, running, restarting, \
+                    stopping or exited";
+        sheet.add("tenure_service_state", help, self.state.clone());
+        let help = "Whether a service waits for a restart, or has run less than a minute after one";
+        sheet.add("tenure_service_restarting", help, self.restarting.clone());
+        let help = "How often the leading instance of a service has restarted its command";
+        sheet.add("tenure_service_restarts", help, self.restarts.clone());
+        let help = "Last exit code of the command of a service, or 128 plus the signal";
+        sheet.add("tenure_service_last_exit_code", help, self.last_exit.clone());
+        let help = "1 for a job or lock that is in use; these change their leader often";
+        sheet.add("tenure_election_intermittent", help, self.intermittent.clone());
+    }
+
+    pub(super) fn set(&self, scene: &Scene) {
+        for family in [&self.last_success, &self.last_duration, &self.running, &self.overdue_at] {
+            family.clear();
+        }
+        for family in [&self.last_result, &self.attempt, &self.intermittent] {
+            family.clear();
+        }
+        for family in [&self.state, &self.restarting, &self.restarts, &self.last_exit] {
+            family.clear();
+        }
+        self.jobs_left_out.set(i64::from(scene.leaves_out_jobs));
+        for (name, job) in &scene.jobs {
+            match job {
+                Ok(job) => self.set_job(name, job, scene.now),
+                Err(_) => set_one(&self.last_result, name, "result", "unreadable"),
+            }
+        }
+        // This process knows its own service best, and external stores keep no such reports.
+        if let Some((name, status)) = &scene.own_service {
+            self.set_service(name, status, scene.now);
+        }
+        for line in &scene.elections {
+            let name = &line.election;
+            let is_own = scene.own_service.as_ref().is_some_and(|(own, _)| own == name);
+            match WorkView::of(line, scene.now) {
+                Some(WorkView::Service(status)) if !is_own => {
+                    self.set_service(name, status, scene.now);
+                }
+                Some(WorkView::Job(_) | WorkView::Lock) => {
+                    self.intermittent.get_or_create(&labels(name)).set(1);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn set_job(&self, name: &ElectionName, job: &Job, now: WallTime) {
+        let set = |family: &Family<Labels, FloatGauge>, value: Option<std::time::Duration>| {
+            if let Some(value) = value {
+                family.get_or_create(&labels(name)).set(value.as_secs_f64());
+            }
+        };
+        let since_epoch = |at: WallTime| at.since(WallTime::default());
+        set(&self.last_success, job.last_success().and_then(|run| run.ended).map(since_epoch));
+        set(&self.overdue_at, job.overdue_at().map(since_epoch));
+        if let Some(run) = job.last_finished() {
+            set_one(&self.last_result, name, "result", run.result.as_str());
+            set(&self.last_duration, run.duration(now));
+        }
+        if let Some(run) = job.last_run() {
+            self.attempt.get_or_create(&labels(name)).set(i64::from(run.attempt));
+            set(&self.running, run.duration(now).filter(|_| run.result == RunResult::Running));
+        }
+    }
+
+    fn set_service(&self, name: &ElectionName, status: &ServiceStatus, now: WallTime) {
+        let labels = labels(name);
+        set_one(&self.state, name, "state", status.state.as_str());
+        self.restarting.get_or_create(&labels).set(i64::from(status.is_restarting(now)));
+        self.restarts.get_or_create(&labels).set(i64::from(status.restarts));
+        if let Some(exit) = status.last_exit {
+            self.last_exit.get_or_create(&labels).set(i64::from(exit.code()));
+        }
+    }
+}
+
+fn labels(name: &ElectionName) -> Labels {
+    vec![label("election", name.as_str())]
+}
+
+fn set_one(family: &Family<Labels, Gauge>, name: &ElectionName, key: &'static str, value: &str) {
+    family.get_or_create(&vec![label("election", name.as_str()), label(key, value)]).set(1);
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_core::work::Work;
+
+    use super::{super::Numbers, *};
+    use crate::work::tests::{NOW, add_run};
+
+    #[test]
+    fn running_job_keeps_its_last_result_and_last_success() {
+        let mut work = Work::default();
+        add_run(&mut work, 10, RunResult::Succeeded);
+        add_run(&mut work, 20, RunResult::TimedOut);
+        add_run(&mut work, 30, RunResult::Running);
+        let jobs = vec![
+            ("backup".parse().unwrap(), Ok(work.job.unwrap())),
+            ("foreign".parse().unwrap(), Err(String::from("not JSON"))),
+        ];
+        let numbers = Numbers::new();
+        let text = numbers.text(&Scene { jobs, now: NOW, ..Scene::default() });
+        for expected in [
+            r#"tenure_job_last_result{election="backup",result="timed_out"} 1"#,
+            r#"tenure_job_last_result{election="foreign",result="unreadable"} 1"#,
+            r#"tenure_job_last_success_timestamp_seconds{election="backup"} 12.0"#,
+            r#"tenure_job_last_duration_seconds{election="backup"} 2.0"#,
+            r#"tenure_job_running_seconds{election="backup"} 70.0"#,
+        ] {
+            assert!(text.contains(expected), "{expected} is not in\n{text}");
+        }
+        assert!(!numbers.text(&Scene::default()).contains("backup"), "stale series are dropped");
+    }
+}

@@ -1,0 +1,222 @@
+//! The state of an election's work, as every view shows it, and its JSON.
+
+use serde_json::{Value, json};
+use tenure_core::{
+    ElectionName, View, WallTime,
+    work::{ExitStatus, Job, JobHealth, Run, RunResult, ServiceState, ServiceStatus, Work},
+};
+use tenure_quorum::wire::ElectionLine;
+
+use crate::json::{millis, rfc3339, with};
+
+/// What is currently known about an election's work.
+#[derive(Debug, Clone, Copy)]
+pub enum WorkView<'a> {
+    /// A service whose leader reports this, or whose last instance is backing off.
+    Service(&'a ServiceStatus),
+    /// A service that no instance leads.
+    Stopped,
+    /// A job with run records.
+    Job(&'a Job),
+    /// A lock, which is normally free.
+    Lock,
+}
+
+impl<'a> WorkView<'a> {
+    /// None if nothing was reported, or if the record may be stale because the view is unknown.
+    pub fn new(work: Option<&'a Work>, view: &View, now: WallTime) -> Option<Self> {
+        let work = work.filter(|_| *view != View::Unknown)?;
+        let leader = view.leader().map(|leader| leader.token);
+        // A name may have been used in several ways. The latest use counts.
+        let last_service = work.service.as_ref().map(|status| status.token);
+        let is_latest = |job: &&Job| job.last_run().map(|run| run.token) >= last_service;
+        if let Some(job) = work.job.as_ref().filter(is_latest) {
+            return Some(Self::Job(job));
+        }
+        if work.is_lock {
+            return Some(Self::Lock);
+        }
+        // A command that ran once and succeeded is finished, not stopped.
+        let is_finished = |status: &ServiceStatus| {
+            status.state == ServiceState::Exited && status.last_exit == Some(ExitStatus::Code(0))
+        };
+        let is_stopped = leader.is_none() && !work.service.as_ref().is_none_or(is_finished);
+        work.current_service(leader, now).map(Self::Service).or(is_stopped.then_some(Self::Stopped))
+    }
+
+    /// The work of an election in a list.
+    pub fn of(line: &'a ElectionLine, now: WallTime) -> Option<Self> {
+        Self::new(line.work.as_deref(), &line.sighting.view, now)
+    }
+
+    /// The job, if it is one.
+    pub fn job(self) -> Option<&'a Job> {
+        if let Self::Job(job) = self { Some(job) } else { None }
+    }
+
+    /// Whether it is normal that nobody leads.
+    pub fn is_intermittent(self) -> bool {
+        matches!(self, Self::Job(_) | Self::Lock)
+    }
+
+    /// Whether somebody should look at it.
+    pub fn is_problem(self, now: WallTime) -> bool {
+        match self {
+            Self::Service(status) => status.is_restarting(now),
+            Self::Stopped => true,
+            Self::Job(job) => job.health(now).is_problem(),
+            Self::Lock => false,
+        }
+    }
+}
+
+/// The `work` field of an election.
+pub fn field(work: Option<WorkView<'_>>, now: WallTime) -> Value {
+    let value = work.map(|work| {
+        let fields = match work {
+            WorkView::Service(status) => service(status),
+            WorkView::Stopped => json!({ "kind": "service", "state": "stopped" }),
+            WorkView::Job(job) => with(json!({ "kind": "job" }), job_summary(job, now)),
+            WorkView::Lock => json!({ "kind": "lock" }),
+        };
+        with(fields, json!({ "problem": work.is_problem(now) }))
+    });
+    json!({ "work": value })
+}
+
+/// A job in a list of jobs. An error is the reason why its record is unreadable.
+pub fn job(name: &ElectionName, job: Result<&Job, &str>, with_runs: bool, now: WallTime) -> Value {
+    let job = match job {
+        Ok(job) => job,
+        Err(error) => {
+            return json!({ "election": name, "state": "unreadable", "problem": true, "error": error });
+        }
+    };
+    let head = json!({ "election": name, "problem": job.health(now).is_problem() });
+    let mut value = with(head, job_summary(job, now));
+    if with_runs {
+        value["runs"] = job.runs().iter().map(|each| run(each, now)).collect();
+    }
+    value
+}
+
+/// A job's name, and its record or the reason why that is unreadable.
+pub type JobEntry = (ElectionName, Result<Job, String>);
+
+/// Sorts problems first, and then by name.
+pub fn sort_jobs(jobs: &mut [JobEntry], now: WallTime) {
+    jobs.sort_by_cached_key(|(name, job)| {
+        let health = job.as_ref().ok().map(|job| job.health(now));
+        // A healthy job keeps its position while it runs.
+        (health.map(|health| health.min(JobHealth::Running)), name.clone())
+    });
+}
+
+fn service(status: &ServiceStatus) -> Value {
+    let fields = json!({
+        "kind": "service",
+        "state": status.state.as_str(),
+        "since": rfc3339(status.since),
+        "restarts": status.restarts,
+    });
+    with(fields, exit(status.last_exit))
+}
+
+fn job_summary(job: &Job, now: WallTime) -> Value {
+    let state = match job.health(now) {
+        JobHealth::Failed => "failed",
+        JobHealth::Overdue => "overdue",
+        JobHealth::Running => "running",
+        JobHealth::Succeeded => "succeeded",
+    };
+    json!({
+        "state": state,
+        "last_run": job.last_run().map(|last| run(last, now)),
+        "last_success": job.last_success().map(|last| run(last, now)),
+        "expect_every_ms": job.expect_every().map(millis),
+        "overdue_at": job.overdue_at().map(rfc3339),
+    })
+}
+
+fn run(run: &Run, now: WallTime) -> Value {
+    let status = match run.result {
+        RunResult::Failed(status) => status,
+        RunResult::Succeeded => Some(ExitStatus::Code(0)),
+        RunResult::Running | RunResult::TimedOut | RunResult::Lost => None,
+    };
+    let fields = json!({
+        "slot": run.slot,
+        "attempt": run.attempt,
+        "host": run.host,
+        "token": run.token,
+        "started": rfc3339(run.started),
+        "ended": run.ended.map(rfc3339),
+        "duration_ms": run.duration(now).map(millis),
+        "result": run.result.as_str(),
+    });
+    with(fields, exit(status))
+}
+
+fn exit(status: Option<ExitStatus>) -> Value {
+    match status {
+        Some(ExitStatus::Code(code)) => json!({ "exit_code": code, "signal": null }),
+        Some(ExitStatus::Signal(signal)) => json!({ "exit_code": null, "signal": signal }),
+        None => json!({ "exit_code": null, "signal": null }),
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use tenure_core::{Token, work::WorkReport};
+
+    use super::*;
+
+    pub(crate) const NOW: WallTime = WallTime::from_micros(100_000_000);
+
+    /// A run with this token, which starts at that second and takes two.
+    pub(crate) fn add_run(work: &mut Work, token: u64, result: RunResult) {
+        let second = |count: u64| WallTime::from_micros(count * 1_000_000);
+        let mut run = Run::start("slot", 1, "host", Token::new(token), second(token));
+        if result != RunResult::Running {
+            run = run.finish(result, second(token + 2));
+        }
+        work.apply(WorkReport::Run { run, expect_every: None }, Job::MAX_RUNS);
+    }
+
+    fn add_service(work: &mut Work, token: u64, state: ServiceState) {
+        let status = ServiceStatus {
+            token: Token::new(token),
+            sequence: 1,
+            state,
+            since: NOW,
+            restarts: 2,
+            failures: 0,
+            last_exit: Some(ExitStatus::Signal(9)),
+        };
+        work.apply(WorkReport::Service(status), Job::MAX_RUNS);
+    }
+
+    fn shown(work: &Work, view: &View) -> Value {
+        field(WorkView::new(Some(work), view, NOW), NOW)["work"].take()
+    }
+
+    #[test]
+    fn latest_use_of_a_name_decides_what_it_is() {
+        let mut work = Work::default();
+        add_service(&mut work, 1, ServiceState::Running);
+        assert_eq!(shown(&work, &View::Vacant)["state"], "stopped");
+        add_run(&mut work, 2, RunResult::Failed(Some(ExitStatus::Code(3))));
+        assert_eq!(shown(&work, &View::Vacant)["last_run"]["exit_code"], 3);
+        add_service(&mut work, 3, ServiceState::Restarting);
+        let service = shown(&work, &View::Vacant);
+        assert_eq!(service["signal"], 9);
+        assert_eq!(service["problem"], true);
+    }
+
+    #[test]
+    fn node_without_a_quorum_shows_no_work() {
+        let mut work = Work::default();
+        add_run(&mut work, 1, RunResult::Succeeded);
+        assert_eq!(shown(&work, &View::Unknown), Value::Null);
+    }
+}
