@@ -1,8 +1,9 @@
 //! Every view shows whether the work runs: commands, JSON, metrics and the dashboard.
 
-use std::{fs, net::TcpStream, sync::Arc};
+use std::{fs, net::TcpStream, sync::Arc, time::Duration};
 
 use serde_json::json;
+use tenure_testkit::servers::Redis;
 
 use crate::support::{
     Cluster,
@@ -10,6 +11,7 @@ use crate::support::{
     cluster::Plan,
     command::Call,
     ports::free_address,
+    process::{Process, program},
     prometheus::until,
     schema::Description,
     tenure,
@@ -108,6 +110,34 @@ fn jobs_in_files_show_their_results() {
     let tenure = |words: &str| tenure(words).url(&url);
     run_three_jobs(&tenure);
     commands_show_the_three_jobs(&tenure);
+}
+
+/// Nothing of a job runs between its runs, so an agent exports its results.
+#[test]
+fn jobs_in_redis_show_their_results_also_through_an_agent() {
+    let dir = tempfile::tempdir().unwrap();
+    let redis = Redis::start(dir.path(), &[]).unwrap();
+    let url = redis.url_for(Duration::from_secs(3));
+    let tenure = |words: &str| tenure(words).url(&url).env("TENURE_TTL", "3s");
+    // A new Redis elects nobody during its first lease.
+    tenure("run warm-up --wait 25s -- true").ok();
+    run_three_jobs(&tenure);
+    commands_show_the_three_jobs(&tenure);
+
+    let port = free_address();
+    let mut agent = program();
+    agent.args(["agent", "--url", &url, "--http", &port]);
+    let _agent = Process::start("agent", agent, &dir.path().join("agent.log"), &Arc::default());
+    until("the agent listens", || TcpStream::connect(&port).ok());
+    let web = Web::at(&port);
+    web.becomes("/v1/jobs", 200);
+    assert_eq!(web.get("/v1/jobs").ok()["jobs"][0], tenure("jobs --json").ok().json()[0]);
+    let metrics = web.get("/metrics").text;
+    assert!(metrics.contains(r#"last_result{election="invoices",result="failed"} 1"#), "{metrics}");
+    assert!(metrics.contains("tenure_jobs_left_out 0"), "{metrics}");
+    let metrics = web.get("/metrics?election=archive").text;
+    assert!(metrics.contains(r#"last_success_timestamp_seconds{election="archive"}"#), "{metrics}");
+    assert!(!metrics.contains(r#"has_leader{election="archive"}"#), "{metrics}");
 }
 
 #[test]
