@@ -1,6 +1,7 @@
-//! What the driver of the workspace and the benches share: the one error, and what a bare machine
-//! lacks.
+//! The library of the workspace's driver, which the benches use too: its error type, the
+//! installation of tools, and the gate's check for safety violations.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod failure;
 pub mod install;
+pub mod violations;

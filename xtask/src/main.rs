@@ -8,7 +8,6 @@ mod released;
 mod sim;
 mod test;
 mod tidy;
-mod violations;
 
 use std::process::ExitCode;
 
@@ -30,7 +29,7 @@ enum Task {
     Setup,
     /// The rules of the repository alone
     Tidy(tidy::TidyArgs),
-    /// Upgrade the first release and go back, while it works
+    /// Upgrade an earlier release and go back, while it works
     Released(released::ReleasedArgs),
     /// Simulated clusters, many seeds or one
     Sim(sim::SimArgs),

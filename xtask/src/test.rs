@@ -13,9 +13,9 @@ use std::time::Instant;
 use clap::Args;
 
 use xtask::failure::{Failure, Outcome};
-use xtask::install;
+use xtask::{install, violations};
 
-use crate::{tidy, violations};
+use crate::tidy;
 
 /// What to leave out.
 #[derive(Args)]

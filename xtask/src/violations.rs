@@ -8,7 +8,10 @@ const MARKER: &str = "SAFETY VIOLATION";
 const REPORT: &str = "target/nextest/default/junit.xml";
 
 /// Runs the tests of `workspace` with `run_tests`, and fails if any attempt violated safety.
-pub(crate) fn guard(
+///
+/// # Errors
+/// The tests with a violation, the error of `run_tests`, or that there is no report.
+pub fn guard(
     workspace: &Path,
     run_tests: impl FnOnce() -> Result<(), String>,
 ) -> Result<(), String> {
@@ -37,9 +40,8 @@ fn violators(report: &str) -> Vec<&str> {
 mod tests {
     use std::process::Stdio;
 
-    use xtask::install;
-
     use super::*;
+    use crate::install;
 
     /// Each test fails at its first attempt and passes at its second.
     const PLANTED: &str = r#"
