@@ -6,149 +6,214 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"math/rand/v2"
 	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 )
 
 const (
-	longestLine   = 256 << 10
-	longestAnswer = 16 << 20
-	// firstWord is longer than a port waits for its store before it answers 503.
-	firstWord = 10 * time.Second
-	// silence is more than twice the longest pause of a stream that waits.
-	silence = 35 * time.Second
+	maxLineSize = 256 << 10
+	maxBodySize = 16 << 20
+	// responseTimeout is longer than a port waits for its store before it responds with 503.
+	responseTimeout = 10 * time.Second
+	// streamIdleTimeout is more than twice the port's keepalive interval.
+	streamIdleTimeout = 35 * time.Second
 )
 
-// A client asks one port at a time. Only one goroutine at a time may call port, moveOn and answered.
-type client struct {
-	settings
+// A Client shares connections between calls, and remembers which port last worked. It is safe for
+// concurrent use.
+//
+// The options of a call are added to the Client's. Addresses, tokens and certificates are fixed by
+// [NewClient], and ignored in a call.
+type Client struct {
+	config    config
 	transport *http.Transport
-	ports     []string
-	turn      int
-	bearer    string
-	troubled  bool
+	urls      []string
+
+	mu       sync.Mutex
+	bearer   string
+	lastGood int  // index into urls
+	down     bool // an outage has been logged
 }
 
-// A port is an address with the token that was read for it.
-type port struct {
-	url, bearer string
-	transport   *http.Transport
-}
-
-func newClient(election string, options []Option) (*client, error) {
-	c := &client{settings: settle(options)}
-	if election == "" || c.id == "" {
-		return nil, errors.New("tenure: the name of the election or the id is empty: give a name such as \"billing\"")
-	}
-	if c.ttl < time.Millisecond {
-		return nil, fmt.Errorf("tenure: a lease of %v is too short: give a duration such as 5*time.Second", c.ttl)
-	}
-	c.log = c.log.With("election", election)
-	// ProxyFromEnvironment leaves loopback alone. With a TLS configuration of its own a transport
-	// keeps to HTTP/1, where a candidate ends with its connection.
-	c.transport = &http.Transport{Proxy: http.ProxyFromEnvironment, MaxResponseHeaderBytes: longestLine, TLSHandshakeTimeout: firstWord}
+// NewClient validates the options and reads the credential files. It does not connect yet.
+func NewClient(options ...Option) (*Client, error) {
+	c := &Client{config: defaultConfig().with(options)}
 	var err error
-	if c.ports, err = parseURLs(c.urls); err != nil {
+	if c.urls, err = parseURLs(c.config.urls); err != nil {
 		return nil, err
 	}
-	if c.bearer, err = c.secret(); err != nil {
+	if c.bearer, err = c.config.bearerToken(); err != nil {
 		return nil, err
 	}
-	c.transport.TLSClientConfig, err = c.tlsConfig()
-	return c, err
+	tlsConfig, err := c.config.tlsConfig()
+	if err != nil {
+		return nil, err
+	}
+	// A custom TLS config keeps the transport on HTTP/1, where a candidacy ends with its connection.
+	c.transport = &http.Transport{
+		Proxy:                  http.ProxyFromEnvironment, // never used for loopback
+		TLSClientConfig:        tlsConfig,
+		TLSHandshakeTimeout:    responseTimeout,
+		MaxResponseHeaderBytes: maxLineSize,
+		MaxIdleConnsPerHost:    16,
+		IdleConnTimeout:        30 * time.Second,
+	}
+	return c, nil
 }
 
-func (c *client) close() { c.transport.CloseIdleConnections() }
+// Close closes the idle connections. It does not stop running calls: cancel their contexts.
+func (c *Client) Close() { c.transport.CloseIdleConnections() }
 
-// port gives the port whose turn it is.
-func (c *client) port() port {
+// A picker goes through the Client's addresses for one call. It is not safe for concurrent use.
+type picker struct {
+	client   *Client
+	log      *slog.Logger
+	index    int
+	failures int // since the last success
+}
+
+func (c *Client) newPicker(election string, log *slog.Logger) (*picker, error) {
+	if election == "" {
+		return nil, errors.New("tenure: the name of the election is empty: give a name such as \"billing\"")
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return &picker{client: c, log: log.With("election", election), index: c.lastGood}, nil
+}
+
+func (p *picker) current() endpoint {
+	c := p.client
+	token, err := c.config.bearerToken()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	// A token file that is being replaced may be missing or empty for a moment.
-	if secret, err := c.secret(); err == nil {
-		c.bearer = secret
+	if err == nil {
+		c.bearer = token
 	}
-	return port{c.ports[c.turn%len(c.ports)], c.bearer, c.transport}
+	return endpoint{c.urls[p.index], c.bearer, c.transport}
 }
 
-// moveOn turns to the next port. It pauses, and reports why once, when all have been tried.
-func (c *client) moveOn(ctx context.Context, why error) error {
-	if c.turn++; c.turn%len(c.ports) != 0 {
+func (p *picker) advance() { p.index = (p.index + 1) % len(p.client.urls) }
+
+func (p *picker) triedAll() bool { return p.failures >= len(p.client.urls) }
+
+// failed moves to the next address. After each full pass it backs off, and logs the outage once.
+func (p *picker) failed(ctx context.Context, err error) error {
+	p.advance()
+	p.failures++
+	if p.failures%len(p.client.urls) != 0 || ctx.Err() != nil {
 		return ctx.Err()
 	}
-	if !c.troubled && ctx.Err() == nil {
-		c.troubled = true
-		c.log.Warn("tenure: no port answers or lets this process in; it keeps trying", "ports", strings.Join(c.ports, " "), "error", why)
+	p.client.mu.Lock()
+	logged := p.client.down
+	p.client.down = true
+	p.client.mu.Unlock()
+	if !logged {
+		p.log.Warn("tenure: no port accepts this candidate; retrying", "ports", strings.Join(p.client.urls, " "), "error", err)
 	}
-	return pause(ctx)
+	return backoff(ctx)
 }
 
-func (c *client) answered(p port) {
-	if c.troubled {
-		c.troubled = false
-		c.log.Info("tenure: a port answers again", "port", p.url)
+func (p *picker) succeeded() {
+	p.failures = 0
+	p.client.mu.Lock()
+	recovered := p.client.down
+	p.client.down = false
+	p.client.lastGood = p.index
+	p.client.mu.Unlock()
+	if recovered {
+		p.log.Info("tenure: reconnected", "port", p.client.urls[p.index])
 	}
 }
 
-// brief bounds a question that a port answers without its store.
-func (c *client) brief() time.Duration {
-	return min(max(c.ttl/4, 500*time.Millisecond), 2*time.Second)
+func backoff(ctx context.Context) error {
+	return sleep(ctx, 100*time.Millisecond+rand.N(300*time.Millisecond))
 }
 
-func pause(ctx context.Context) error {
+func sleep(ctx context.Context, d time.Duration) error {
 	select {
 	case <-ctx.Done():
-	case <-time.After(100*time.Millisecond + rand.N(300*time.Millisecond)):
+	case <-time.After(d):
 	}
 	return ctx.Err()
 }
 
-// send gives the body of an answer with status 200. It follows no redirect, which would take the
-// token elsewhere.
-func (p port) send(ctx context.Context, method, path string) (io.ReadCloser, error) {
+// An endpoint is one address, with the bearer token that was current when it was picked.
+type endpoint struct {
+	url, bearer string
+	transport   *http.Transport
+}
+
+// send returns the body of a 200 response. It follows no redirects, which could leak the token.
+func (e endpoint) send(ctx context.Context, method, path string) (io.ReadCloser, error) {
 	var body io.Reader
 	if method == http.MethodPost {
 		body = strings.NewReader("{}")
 	}
-	request, err := http.NewRequestWithContext(ctx, method, p.url+path, body)
+	request, err := http.NewRequestWithContext(ctx, method, e.url+path, body)
 	if err != nil {
-		return nil, final{errors.Unwrap(err)}
+		return nil, permanentError{errors.Unwrap(err)}
 	}
 	request.Header.Set("User-Agent", "tenure-go/"+Version)
 	if body != nil {
 		request.Header.Set("Content-Type", "application/json")
 	}
-	if p.bearer != "" {
-		request.Header.Set("Authorization", "Bearer "+p.bearer)
+	if e.bearer != "" {
+		request.Header.Set("Authorization", "Bearer "+e.bearer)
 	}
-	answer, err := p.transport.RoundTrip(request)
+	response, err := e.transport.RoundTrip(request)
 	if err != nil {
-		return nil, explain(request.URL.Host, err)
+		return nil, connectionError(request.URL.Host, err)
 	}
-	if answer.StatusCode != http.StatusOK {
-		defer answer.Body.Close()
-		return nil, problemOf(answer)
+	if response.StatusCode != http.StatusOK {
+		defer response.Body.Close()
+		return nil, readProblem(response)
 	}
-	return answer.Body, nil
+	return response.Body, nil
 }
 
-// ask reads a whole answer, so that its connection serves the next question.
-func (p port) ask(ctx context.Context, within time.Duration, method, path string, into any) error {
-	ctx, cancel := context.WithTimeout(ctx, within)
+// call decodes a JSON response, and retries while a load balancer sends the request to the wrong
+// port. It returns the time just before the last request was sent.
+func (e endpoint) call(ctx context.Context, timeout time.Duration, method, path string, into any) (time.Duration, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	body, err := p.send(ctx, method, path)
+	var misrouted error
+	for try := 1; ; try++ {
+		sent := now()
+		err := e.decode(ctx, method, path, into)
+		if err != nil && misrouted != nil && ctx.Err() != nil {
+			return sent, misrouted
+		}
+		if !hasCode(err, "wrong_port") {
+			return sent, err
+		}
+		misrouted = err
+		if try >= 3 {
+			// Jitter keeps several clients from moving in step with a round robin.
+			sleep(ctx, rand.N(20*time.Millisecond))
+		}
+	}
+}
+
+// decode reads the whole body, so that the connection can be reused.
+func (e endpoint) decode(ctx context.Context, method, path string, into any) error {
+	body, err := e.send(ctx, method, path)
 	if err != nil {
 		return err
 	}
 	defer body.Close()
-	text, err := io.ReadAll(io.LimitReader(body, longestAnswer))
+	text, err := io.ReadAll(io.LimitReader(body, maxBodySize))
 	if err == nil {
 		err = json.Unmarshal(text, into)
 	}
 	if err != nil {
-		return fmt.Errorf("%s gave no whole answer of Tenure: %w", p.url, err)
+		return fmt.Errorf("invalid response from %s: %w", e.url, err)
 	}
 	return nil
 }

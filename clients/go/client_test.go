@@ -16,14 +16,14 @@ import (
 	"testing"
 	"time"
 
-	"tenure.example/tenure/internal/rig"
+	"tenure.example/tenure/internal/testnode"
 )
 
 func idle(context.Context, *Leadership) error { return nil }
 
-// before gives a port that leads to a real node, except for the requests that intercept takes.
-func before(t *testing.T, intercept func(w http.ResponseWriter, r *http.Request, node http.Handler)) Option {
-	node := rig.StartNode(t).Proxy()
+// interceptedNode puts intercept in front of a real node.
+func interceptedNode(t *testing.T, intercept func(w http.ResponseWriter, r *http.Request, node http.Handler)) Option {
+	node := testnode.StartNode(t).Proxy()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { intercept(w, r, node) }))
 	t.Cleanup(server.Close)
 	return WithURLs(server.URL)
@@ -44,37 +44,37 @@ func TestAddresses(t *testing.T) {
 	}
 }
 
-func TestTokenFilesAsPeopleSaveThem(t *testing.T) {
-	s := settings{tokenFile: filepath.Join(t.TempDir(), "token")}
+func TestTokenFileEncodings(t *testing.T) {
+	s := config{tokenFile: filepath.Join(t.TempDir(), "token")}
 	for text, want := range map[string]string{
 		"ab": "ab", "\ufeff# c\r\n\r\n ab \r\n": "ab", "\xff\xfea\x00b\x00\n\x00": "ab", "\xfe\xff\x00a\x00b": "ab",
 		"": "", "# c": "", "SECRET\nSECRET": "", "S\x00E\x00": "",
 	} {
 		os.WriteFile(s.tokenFile, []byte(text), 0o600)
-		if got, err := s.secret(); got != want || (err == nil) != (want != "") || strings.Contains(fmt.Sprint(err), "SECRET") {
+		if got, err := s.bearerToken(); got != want || (err == nil) != (want != "") || strings.Contains(fmt.Sprint(err), "SECRET") {
 			t.Errorf("%q: %q, %v", text, got, err)
 		}
 	}
 	s.tokenFile = "SECRET"
-	if _, err := s.secret(); !errors.Is(err, os.ErrNotExist) || strings.Contains(err.Error(), "SECRET") {
+	if _, err := s.bearerToken(); !errors.Is(err, os.ErrNotExist) || strings.Contains(err.Error(), "SECRET") {
 		t.Error(err)
 	}
 }
 
-func TestWhatIsOverStaysOver(t *testing.T) {
+func TestLateRenewalDoesNotReviveLeadership(t *testing.T) {
 	ctx, stop := context.WithCancelCause(context.Background())
-	l := &Leadership{deadline: now() - 1, stop: stop}
+	l := &Leadership{deadline: now() - 1, cancel: stop}
 	if l.extend(now()+time.Hour) || l.Check() == nil || context.Cause(ctx) != ErrExpiring {
 		t.Error("a renewal after the deadline has revived the leadership")
 	}
 }
 
-func TestAnOutageIsLoggedOnceAndTheTokenIsReadAnew(t *testing.T) {
+func TestOutageIsLoggedOnceAndTokenIsReloaded(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "token")
 	os.WriteFile(file, []byte("old"), 0o600)
-	var asked atomic.Int32
-	port := before(t, func(w http.ResponseWriter, r *http.Request, node http.Handler) {
-		switch n := asked.Add(1); {
+	var requests atomic.Int32
+	port := interceptedNode(t, func(w http.ResponseWriter, r *http.Request, node http.Handler) {
+		switch n := requests.Add(1); {
 		case r.Header.Get("Authorization") == "Bearer new":
 			node.ServeHTTP(w, r)
 			return
@@ -89,55 +89,97 @@ func TestAnOutageIsLoggedOnceAndTheTokenIsReadAnew(t *testing.T) {
 	})
 	var log bytes.Buffer
 	err := Lead(context.Background(), "e", idle, port, WithTokenFile(file), WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
-	if text := log.String(); err != nil || strings.Count(text, "no port answers") != 1 || strings.Count(text, "answers again") != 1 {
+	if text := log.String(); err != nil || strings.Count(text, "no port accepts") != 1 || strings.Count(text, "reconnected") != 1 {
 		t.Error(err, text)
 	}
 }
 
-func TestSilenceIsNotSkipped(t *testing.T) {
-	port := before(t, func(w http.ResponseWriter, _ *http.Request, _ http.Handler) { w.WriteHeader(503) })
+func TestUnavailablePortIsNotASkip(t *testing.T) {
+	port := interceptedNode(t, func(w http.ResponseWriter, _ *http.Request, _ http.Handler) { w.WriteHeader(503) })
 	if err := Try(context.Background(), "e", idle, port, WithTTL(time.Second)); err == nil || errors.Is(err, ErrSkipped) {
 		t.Error(err)
 	}
 }
 
-// losesTheAnswer breaks the connection when the node begins to answer.
-type losesTheAnswer struct{ http.ResponseWriter }
+// droppingWriter breaks the connection when the node starts to respond.
+type droppingWriter struct{ http.ResponseWriter }
 
-func (losesTheAnswer) WriteHeader(int) { panic(http.ErrAbortHandler) }
+func (droppingWriter) WriteHeader(int) { panic(http.ErrAbortHandler) }
 
-func TestASlotWhoseAnswerWasLostIsNotSkipped(t *testing.T) {
+func TestSlotWithLostResponseIsNotASkip(t *testing.T) {
 	var lost atomic.Bool
-	port := before(t, func(w http.ResponseWriter, r *http.Request, node http.Handler) {
+	port := interceptedNode(t, func(w http.ResponseWriter, r *http.Request, node http.Handler) {
 		if r.Method == http.MethodPut && !lost.Swap(true) {
-			w = losesTheAnswer{w}
+			w = droppingWriter{w}
 		}
 		node.ServeHTTP(w, r)
 	})
-	if err := Once(context.Background(), "e", "1", idle, port, WithTTL(rig.Long)); err == nil || !strings.Contains(err.Error(), "perhaps") {
+	if err := Once(context.Background(), "e", "1", idle, port, WithTTL(testnode.LongTTL)); err == nil || !strings.Contains(err.Error(), "perhaps") {
 		t.Error(err)
 	}
 }
 
 func TestOptionsReachThePort(t *testing.T) {
 	queries := make(chan string, 8)
-	port := before(t, func(w http.ResponseWriter, r *http.Request, node http.Handler) {
+	port := interceptedNode(t, func(w http.ResponseWriter, r *http.Request, node http.Handler) {
 		if r.Method == http.MethodPut {
 			queries <- r.URL.RawQuery
 		}
 		node.ServeHTTP(w, r)
 	})
 	err := Lead(context.Background(), "e", idle, port, WithoutPID(), WithPriority(-2), WithRank(3), WithTTL(time.Minute))
-	if got := rig.Next(t, queries); err != nil || got != "checks=true&hang_ms=60000&priority=-2&rank=3&resumable=true&ttl_ms=60000" {
+	if got := testnode.Next(t, queries); err != nil || got != "checks=true&grant=true&hang_ms=60000&priority=-2&rank=3&resumable=true&timeout_ms=1500&ttl_ms=60000" {
 		t.Error(got, err)
 	}
 }
 
-func TestEncryptionAtAPlainPortIsFinal(t *testing.T) {
-	ctx, cancel := context.WithTimeout(context.Background(), rig.Patience)
+func TestTLSToPlainPortIsPermanentError(t *testing.T) {
+	ctx, cancel := context.WithTimeout(context.Background(), testnode.Timeout)
 	defer cancel()
-	err := Lead(ctx, "e", idle, WithURLs(strings.Replace(rig.StartNode(t).URL, "http", "https", 1)))
+	err := Lead(ctx, "e", idle, WithURLs(strings.Replace(testnode.StartNode(t).URL, "http", "https", 1)))
 	if !strings.Contains(fmt.Sprint(err), "does not encrypt") {
 		t.Error(err)
+	}
+}
+
+func TestClientRemembersTheWorkingPortAndReportsResults(t *testing.T) {
+	var rejected atomic.Int32
+	bad := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		rejected.Add(1)
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}))
+	defer bad.Close()
+	node := testnode.StartNode(t)
+	client, err := NewClient(WithURLs(bad.URL, node.URL), WithTTL(testnode.LongTTL))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	ctx := context.Background()
+	client.Try(ctx, "good", idle)
+	client.Once(ctx, "bad", "1", func(context.Context, *Leadership) error { return errors.New("no database") })
+	client.Try(ctx, "lock", idle, WithoutResult())
+	if rejected.Load() != 1 {
+		t.Errorf("the unavailable port got %d requests", rejected.Load())
+	}
+	for election, want := range map[string]string{"good": "succeeded", "bad": "failed", "lock": ""} {
+		if got := node.LastResult(t, election); got != want {
+			t.Errorf("%s: got %q, want %q", election, got, want)
+		}
+	}
+}
+
+// The stop timer fires, as after a pause of the process, but the lease holds and the body never looks.
+func TestBodyThatNeverSawTheStopRunsOnce(t *testing.T) {
+	port := WithURLs(testnode.StartNode(t).URL)
+	runs := 0
+	err := Lead(context.Background(), "e", func(_ context.Context, l *Leadership) error {
+		if runs++; runs == 1 {
+			l.cancel(ErrExpiring)
+		}
+		return nil
+	}, port, WithTTL(testnode.LongTTL))
+	if err != nil || runs != 1 {
+		t.Error(runs, err)
 	}
 }

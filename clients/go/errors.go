@@ -22,7 +22,7 @@ var (
 	ErrLost = errors.New("tenure: the leadership is over")
 )
 
-// A Problem is a port's refusal: what happened, why, and what to do next.
+// A Problem is an error response from a port: what happened, why, and what to do next.
 type Problem struct {
 	Status    int    `json:"-"`
 	Code      string `json:"code"` // stable; see `tenure explain CODE`
@@ -36,12 +36,14 @@ func (p *Problem) Error() string {
 	return fmt.Sprintf("tenure: %s: %s; %s", p.Title, p.Detail, p.Next)
 }
 
-// problemOf also has words for an answer of something that stands before the port.
-func problemOf(answer *http.Response) *Problem {
-	p := &Problem{Status: answer.StatusCode}
-	if json.NewDecoder(io.LimitReader(answer.Body, longestLine)).Decode(p) != nil || p.Code == "" {
-		p.Code, p.Title = "other", fmt.Sprintf("%s answers %d", answer.Request.URL.Host, p.Status)
-		p.Detail, p.Next = "that is no answer of Tenure", "check the address, and what stands between"
+// readProblem also handles error responses from a proxy.
+func readProblem(response *http.Response) *Problem {
+	p := &Problem{Status: response.StatusCode}
+	if json.NewDecoder(io.LimitReader(response.Body, maxLineSize)).Decode(p) != nil || p.Code == "" {
+		p.Code = "other"
+		p.Title = fmt.Sprintf("%s responded with status %d", response.Request.URL.Host, p.Status)
+		p.Detail = "the response is not from Tenure"
+		p.Next = "check the address and any proxy"
 		p.Retryable = p.Status == http.StatusRequestTimeout || p.Status == http.StatusTooManyRequests
 	}
 	return p
@@ -52,34 +54,34 @@ func hasCode(err error, codes ...string) bool {
 	return errors.As(err, &p) && slices.Contains(codes, p.Code)
 }
 
-// final marks an error that another try would only repeat.
-type final struct{ error }
+// permanentError marks an error that a retry cannot fix.
+type permanentError struct{ error }
 
-func (f final) Unwrap() error { return f.error }
+func (p permanentError) Unwrap() error { return p.error }
 
 // unknownOutcome marks the failure of a request that the port may have carried out.
 type unknownOutcome struct{ error }
 
 func (u unknownOutcome) Unwrap() error { return u.error }
 
-func isFinal(err error) bool {
+func isPermanent(err error) bool {
 	var p *Problem
 	if errors.As(err, &p) {
 		return !p.Retryable && p.Status < 500 && !hasCode(p, "duplicate", "banned")
 	}
-	return errors.As(err, new(final))
+	return errors.As(err, new(permanentError))
 }
 
-// explain says what to do about a connection that failed at host.
-func explain(host string, err error) error {
+// connectionError adds advice to TLS errors, and marks them as permanent.
+func connectionError(host string, err error) error {
 	var alert *net.OpError
 	switch {
 	case errors.As(err, new(*tls.CertificateVerificationError)):
-		return final{fmt.Errorf("tenure: the certificate of %s cannot be trusted: %w; name its CA in TENURE_HTTP_CA, and use a name that it lists", host, err)}
+		return permanentError{fmt.Errorf("tenure: the certificate of %s cannot be trusted: %w; name its CA in TENURE_HTTP_CA, and use a name that it lists", host, err)}
 	case errors.As(err, new(tls.RecordHeaderError)):
-		return final{fmt.Errorf("tenure: %s does not encrypt: write http://, or start it with --http-certs", host)}
+		return permanentError{fmt.Errorf("tenure: %s does not encrypt: write http://, or start it with --http-certs", host)}
 	case errors.As(err, &alert) && alert.Op == "remote error" && alert.Err.Error() != "tls: internal error":
-		return final{fmt.Errorf("tenure: %s refuses the connection: %w; name a certificate of its CA in TENURE_HTTP_CERT and TENURE_HTTP_KEY", host, err)}
+		return permanentError{fmt.Errorf("tenure: %s refuses the connection: %w; name a certificate of its CA in TENURE_HTTP_CERT and TENURE_HTTP_KEY", host, err)}
 	}
 	return fmt.Errorf("%s: %w", host, err)
 }

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// A Holder is the leader of an election as an observer sees it. That gives nobody the right to act.
+// A Holder is the leader of an election as an observer sees it. It does not give the right to act.
 type Holder struct {
 	ID    string    `json:"id"`
 	Value string    `json:"value"`
@@ -29,7 +29,7 @@ const (
 	Unknown View = "unknown"
 )
 
-// An Event is a change of an election, with how the election stands after it.
+// An Event is a change of an election, with the resulting state.
 type Event struct {
 	Name   string  `json:"event"` // "now", "elected", "ended", and the others of `tenure watch`
 	View   View    `json:"view"`
@@ -37,60 +37,55 @@ type Event struct {
 	Reason string  `json:"reason"`
 }
 
-// Leader says who leads now, or nil if nobody does. It asks each port once, and returns an error if
-// none of them knows.
-func Leader(ctx context.Context, election string, options ...Option) (*Holder, error) {
-	c, err := newClient(election, options)
+// Leader is like the function [Leader].
+func (c *Client) Leader(ctx context.Context, election string) (*Holder, error) {
+	ports, err := c.newPicker(election, c.config.logger)
 	if err != nil {
 		return nil, err
 	}
-	defer c.close()
 	var failures []error
-	for ; c.turn < len(c.ports); c.turn++ {
-		var stands Event
-		port := c.port()
-		err := port.ask(ctx, c.ttl, http.MethodGet, electionPath(election), &stands)
+	for range c.urls {
+		var state Event
+		port := ports.current()
+		_, err := port.call(ctx, c.config.ttl, http.MethodGet, electionPath(election), &state)
 		switch {
-		case hasCode(err, "no_election"), err == nil && stands.View == Vacant:
+		case hasCode(err, "no_election"), err == nil && state.View == Vacant:
 			return nil, nil
-		case err == nil && stands.View == Led:
-			return stands.Leader, nil
+		case err == nil && state.View == Led:
+			return state.Leader, nil
 		case err == nil:
-			err = fmt.Errorf("%s has no word from its store: %s", port.url, stands.Reason)
-		case isFinal(err):
+			err = fmt.Errorf("%s cannot reach its store: %s", port.url, state.Reason)
+		case isPermanent(err):
 			return nil, err
 		}
 		failures = append(failures, err)
+		ports.advance()
 	}
-	return nil, fmt.Errorf("tenure: who leads %s is unknown: %w", election, errors.Join(failures...))
+	return nil, fmt.Errorf("tenure: the leader of %s is unknown: %w", election, errors.Join(failures...))
 }
 
-// Observe follows an election until ctx ends, beginning with how it stands.
-//
-// When no port answers it gives one event "disconnected" with the view Unknown, and later goes on
-// with how the election stands then. An error is a refusal that will not pass, and comes last.
-func Observe(ctx context.Context, election string, options ...Option) iter.Seq2[Event, error] {
+// Observe is like the function [Observe].
+func (c *Client) Observe(ctx context.Context, election string) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
-		c, err := newClient(election, options)
+		ports, err := c.newPicker(election, c.config.logger)
 		if err != nil {
 			yield(Event{View: Unknown}, err)
 			return
 		}
-		defer c.close()
 		for connected := true; ; {
-			err := c.events(ctx, election, func(event Event) bool {
+			err := watch(ctx, ports, election, func(event Event) bool {
 				connected = true
 				return yield(event, nil)
 			})
 			switch {
 			case err == nil || ctx.Err() != nil:
 				return
-			case isFinal(err):
+			case isPermanent(err):
 				yield(Event{View: Unknown}, err)
 				return
 			case connected && !yield(Event{Name: "disconnected", View: Unknown, Reason: err.Error()}, nil):
 				return
-			case c.moveOn(ctx, err) != nil:
+			case ports.failed(ctx, err) != nil:
 				return
 			}
 			connected = false
@@ -98,16 +93,15 @@ func Observe(ctx context.Context, election string, options ...Option) iter.Seq2[
 	}
 }
 
-// events reads one connection. It returns nil when tell has had enough.
-func (c *client) events(ctx context.Context, election string, tell func(Event) bool) error {
-	port := c.port()
-	stream, line, err := port.stream(ctx, http.MethodGet, electionPath(election)+"/events", firstWord, silence)
+// watch reads the events of one connection. It returns nil when yield returns false.
+func watch(ctx context.Context, ports *picker, election string, yield func(Event) bool) error {
+	stream, line, err := ports.current().openStream(ctx, http.MethodGet, electionPath(election)+"/events", responseTimeout, streamIdleTimeout)
 	if err != nil {
 		return err
 	}
 	defer stream.close()
 	defer context.AfterFunc(ctx, stream.close)()
-	c.answered(port)
+	ports.succeeded()
 	for ; err == nil; line, err = stream.next() {
 		var event Event
 		data, isData := bytes.CutPrefix(line, []byte("data:"))
@@ -117,7 +111,7 @@ func (c *client) events(ctx context.Context, election string, tell func(Event) b
 		if event.View != Led {
 			event.Leader = nil
 		}
-		if !tell(event) {
+		if !yield(event) {
 			return nil
 		}
 	}

@@ -16,17 +16,17 @@ const (
 	timerAbstime  = 1
 )
 
-// now goes on while the machine sleeps; the monotonic clock of package time does not.
+// now keeps counting while the machine is suspended, unlike the monotonic clock of package time.
 func now() time.Duration {
 	var t syscall.Timespec
 	_, _, errno := syscall.RawSyscall(syscall.SYS_CLOCK_GETTIME, clockBoottime, uintptr(unsafe.Pointer(&t)), 0)
 	if errno != 0 {
-		panic("tenure: no lease can be kept without CLOCK_BOOTTIME: " + errno.Error())
+		panic("tenure: leases need CLOCK_BOOTTIME: " + errno.Error())
 	}
 	return time.Duration(t.Nano())
 }
 
-// thisProcess gives the id, the start time and the host by which the kernel can confirm this process.
+// thisProcess returns the id, the start time and the host by which the kernel can confirm this process.
 func thisProcess() (pid, started, host string, ok bool) {
 	stat, _ := os.ReadFile("/proc/self/stat")
 	// Field 2, the name in parentheses, may hold anything.
@@ -54,12 +54,12 @@ func newKillTimer() (*killTimer, error) {
 	t := &killTimer{}
 	_, _, errno := syscall.RawSyscall(syscall.SYS_TIMER_CREATE, clockBoottime, uintptr(unsafe.Pointer(&event)), uintptr(unsafe.Pointer(&t.id)))
 	if errno != 0 {
-		return nil, fmt.Errorf("tenure: the kernel gives no timer for WithKill: %w; allow timer_create, or raise `ulimit -i`", errno)
+		return nil, fmt.Errorf("tenure: cannot create the timer for WithKill: %w; allow timer_create, or raise `ulimit -i`", errno)
 	}
 	return t, nil
 }
 
-// set lets the timer fire when now reaches at, or never if that is 0.
+// set arms the timer for the given value of now. Zero disarms it.
 func (t *killTimer) set(at time.Duration) {
 	times := [2]syscall.Timespec{1: syscall.NsecToTimespec(int64(at))} // struct itimerspec
 	_, _, errno := syscall.RawSyscall6(syscall.SYS_TIMER_SETTIME, uintptr(t.id), timerAbstime, uintptr(unsafe.Pointer(&times)), 0, 0, 0)

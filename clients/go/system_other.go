@@ -15,8 +15,8 @@ var clock = struct {
 	elapsed time.Duration
 }{read: time.Now()}
 
-// now goes on while the machine sleeps. The monotonic clock may not, so a leap of the wall clock
-// ahead of it counts as sleep. A clock that was only set ends a lease early, which is safe.
+// now keeps counting while the machine is suspended. The monotonic clock may not, so a forward jump
+// of the wall clock counts as a suspend. If the clock was only set, a lease ends early, which is safe.
 func now() time.Duration {
 	clock.Lock()
 	defer clock.Unlock()
@@ -25,7 +25,8 @@ func now() time.Duration {
 	if wall := t.Round(0).Sub(clock.read.Round(0)); wall > step+20*time.Millisecond {
 		step = wall
 	}
-	clock.read, clock.elapsed = t, clock.elapsed+step
+	clock.read = t
+	clock.elapsed += step
 	return clock.elapsed
 }
 

@@ -1,7 +1,7 @@
 package tenure_test
 
-// What a body can rely on, at a real node and at the double alike. Faults of processes and ports
-// are played by clients/cases.
+// What a body can rely on, with a real node and with the test double. Process and port faults
+// are tested in clients/cases.
 
 import (
 	"context"
@@ -11,20 +11,20 @@ import (
 	"testing"
 
 	"tenure.example/tenure"
-	"tenure.example/tenure/internal/rig"
+	"tenure.example/tenure/internal/testnode"
 	"tenure.example/tenure/tenuretest"
 )
 
-type stage struct {
+type fixture struct {
 	*testing.T
 	ctx                  context.Context
 	url                  string
 	lose, handOver, stop func()
 }
 
-func onBoth(t *testing.T, test func(s stage)) {
-	play := func(t *testing.T, s stage) {
-		ctx, cancel := context.WithTimeout(context.Background(), 2*rig.Patience)
+func onBoth(t *testing.T, test func(s fixture)) {
+	runTest := func(t *testing.T, s fixture) {
+		ctx, cancel := context.WithTimeout(context.Background(), 2*testnode.Timeout)
 		defer cancel()
 		s.T, s.ctx = t, ctx
 		test(s)
@@ -32,24 +32,24 @@ func onBoth(t *testing.T, test func(s stage)) {
 	t.Run("double", func(t *testing.T) {
 		port := tenuretest.NewPort()
 		defer port.Close()
-		play(t, stage{url: port.URL, stop: port.Close, lose: func() { port.Lose("a/e") }, handOver: func() { port.HandOver("a/e") }})
+		runTest(t, fixture{url: port.URL, stop: port.Close, lose: func() { port.Lose("a/e") }, handOver: func() { port.HandOver("a/e") }})
 	})
 	t.Run("node", func(t *testing.T) {
-		node := rig.StartNode(t)
+		node := testnode.StartNode(t)
 		operate := func(operation string) func() {
 			return func() {
-				rig.Until(t, operation+" is taken", func() bool {
-					answer, err := http.Post(node.URL+"/v1/elections/a%2Fe/"+operation, "application/json", strings.NewReader("{}"))
-					return err == nil && answer.Body.Close() == nil && answer.StatusCode == http.StatusOK
+				testnode.Until(t, operation+" is accepted", func() bool {
+					response, err := http.Post(node.URL+"/v1/elections/a%2Fe/"+operation, "application/json", strings.NewReader("{}"))
+					return err == nil && response.Body.Close() == nil && response.StatusCode == http.StatusOK
 				})
 			}
 		}
-		play(t, stage{url: node.URL, stop: func() { node.Process.Kill() }, lose: operate("evict"), handOver: operate("transfer")})
+		runTest(t, fixture{url: node.URL, stop: func() { node.Process.Kill() }, lose: operate("evict"), handOver: operate("transfer")})
 	})
 }
 
-func (s stage) as(id string, more ...tenure.Option) []tenure.Option {
-	return append([]tenure.Option{tenure.WithURLs(s.url), tenure.WithID(id), tenure.WithTTL(rig.Long)}, more...)
+func (s fixture) as(id string, more ...tenure.Option) []tenure.Option {
+	return append([]tenure.Option{tenure.WithURLs(s.url), tenure.WithID(id), tenure.WithTTL(testnode.LongTTL)}, more...)
 }
 
 // A run is a body that returns when the test gives it a result.
@@ -59,7 +59,7 @@ type run struct {
 	result chan<- error
 }
 
-func (s stage) start(campaign func(tenure.Body) error) (<-chan run, <-chan error) {
+func (s fixture) start(campaign func(tenure.Body) error) (<-chan run, <-chan error) {
 	runs, done := make(chan run, 8), make(chan error, 1)
 	go func() {
 		done <- campaign(func(ctx context.Context, l *tenure.Leadership) error {
@@ -76,161 +76,162 @@ func (s stage) start(campaign func(tenure.Body) error) (<-chan run, <-chan error
 	return runs, done
 }
 
-func (s stage) lead(ctx context.Context, id string, more ...tenure.Option) (<-chan run, <-chan error) {
+func (s fixture) lead(ctx context.Context, id string, more ...tenure.Option) (<-chan run, <-chan error) {
 	return s.start(func(body tenure.Body) error { return tenure.Lead(ctx, "a/e", body, s.as(id, more...)...) })
 }
 
-func (s stage) is(got, want error) {
+func (s fixture) is(got, want error) {
 	s.Helper()
 	if !errors.Is(got, want) {
 		s.Fatalf("got %v, want %v", got, want)
 	}
 }
 
-func (s stage) told(r run, why error) {
+func (s fixture) cancelledBy(r run, why error) {
 	s.Helper()
-	rig.Next(s.T, r.ctx.Done())
+	testnode.Next(s.T, r.ctx.Done())
 	s.is(context.Cause(r.ctx), why)
 }
 
-func nothing(context.Context, *tenure.Leadership) error { return nil }
+func noop(context.Context, *tenure.Leadership) error { return nil }
 
-var errBody = errors.New("the body's own")
+var errBody = errors.New("the body failed")
 
-func TestLeadGivesTheResultAndEndsTheLeadership(t *testing.T) {
-	onBoth(t, func(s stage) {
+func TestLeadReturnsResultAndReleases(t *testing.T) {
+	onBoth(t, func(s fixture) {
 		runs, done := s.lead(s.ctx, "a")
-		r := rig.Next(s.T, runs)
-		if left := r.Remaining(); left < rig.Long/5 || left > rig.Long {
-			s.Fatalf("%v are left of %v", left, rig.Long)
+		r := testnode.Next(s.T, runs)
+		if left := r.Remaining(); left < testnode.LongTTL/5 || left > testnode.LongTTL {
+			s.Fatalf("%v are left of %v", left, testnode.LongTTL)
 		}
 		r.result <- errBody
-		s.is(rig.Next(s.T, done), errBody)
+		s.is(testnode.Next(s.T, done), errBody)
 		s.is(r.Check(), tenure.ErrLost)
-		s.is(tenure.Lead(s.ctx, "a/e", nothing, s.as("b")...), nil)
+		s.is(tenure.Lead(s.ctx, "a/e", noop, s.as("b")...), nil)
 	})
 }
 
-func TestAPanicReachesTheCallerAfterTheRelease(t *testing.T) {
-	onBoth(t, func(s stage) {
+func TestPanicPropagatesAfterRelease(t *testing.T) {
+	onBoth(t, func(s fixture) {
 		defer func() {
 			s.is(recover().(error), errBody)
-			s.is(tenure.Lead(s.ctx, "a/e", nothing, s.as("b")...), nil)
+			s.is(tenure.Lead(s.ctx, "a/e", noop, s.as("b")...), nil)
 		}()
 		tenure.Lead(s.ctx, "a/e", func(context.Context, *tenure.Leadership) error { panic(errBody) }, s.as("a")...)
 	})
 }
 
-func TestACancelledBodyLeadsUntilItReturns(t *testing.T) {
-	onBoth(t, func(s stage) {
+func TestCancelledBodyLeadsUntilItReturns(t *testing.T) {
+	onBoth(t, func(s fixture) {
 		for result, want := range map[error]error{nil: context.Canceled, errBody: errBody} {
 			ctx, cancel := context.WithCancel(s.ctx)
 			runs, done := s.lead(ctx, "a")
-			r := rig.Next(s.T, runs)
+			r := testnode.Next(s.T, runs)
 			cancel()
-			s.told(r, context.Canceled)
-			s.is(tenure.Try(s.ctx, "a/e", nothing, s.as("b")...), tenure.ErrSkipped)
+			s.cancelledBy(r, context.Canceled)
+			s.is(tenure.Try(s.ctx, "a/e", noop, s.as("b")...), tenure.ErrSkipped)
 			s.is(r.Check(), nil)
 			r.result <- result
-			s.is(rig.Next(s.T, done), want)
+			s.is(testnode.Next(s.T, done), want)
 		}
 	})
 }
 
-func TestALossFailsTheCheckAndTheBodyRunsAgain(t *testing.T) {
-	onBoth(t, func(s stage) {
+func TestLossFailsCheckAndRestartsBody(t *testing.T) {
+	onBoth(t, func(s fixture) {
 		runs, _ := s.lead(s.ctx, "a")
-		first := rig.Next(s.T, runs)
+		first := testnode.Next(s.T, runs)
 		s.lose()
-		s.told(first, tenure.ErrLost)
+		s.cancelledBy(first, tenure.ErrLost)
 		s.is(first.Check(), tenure.ErrLost)
 		first.result <- nil
-		if second := rig.Next(s.T, runs); second.Token <= first.Token {
+		if second := testnode.Next(s.T, runs); second.Token <= first.Token {
 			s.Fatalf("token %d follows %d", second.Token, first.Token)
 		}
 		s.is(first.Check(), tenure.ErrLost)
 	})
 }
 
-func TestAHandOverLeavesTimeToFinish(t *testing.T) {
-	onBoth(t, func(s stage) {
+func TestHandOverLeavesTimeToFinish(t *testing.T) {
+	onBoth(t, func(s fixture) {
 		a, _ := s.lead(s.ctx, "a")
-		first := rig.Next(s.T, a)
+		first := testnode.Next(s.T, a)
 		b, _ := s.lead(s.ctx, "b")
 		s.handOver()
-		s.told(first, tenure.ErrHandOver)
+		s.cancelledBy(first, tenure.ErrHandOver)
 		s.is(first.Check(), nil)
 		first.result <- nil
-		rig.Next(s.T, b).result <- nil
-		rig.Next(s.T, a)
+		testnode.Next(s.T, b).result <- nil
+		testnode.Next(s.T, a)
 	})
 }
 
-func TestAnAttemptThatWasToldToStopHasNotFinished(t *testing.T) {
-	onBoth(t, func(s stage) {
+func TestStoppedAttemptReturnsCause(t *testing.T) {
+	onBoth(t, func(s fixture) {
 		runs, done := s.start(func(body tenure.Body) error { return tenure.Try(s.ctx, "a/e", body, s.as("a")...) })
-		r := rig.Next(s.T, runs)
+		r := testnode.Next(s.T, runs)
 		s.lose()
-		s.told(r, tenure.ErrLost)
+		s.cancelledBy(r, tenure.ErrLost)
 		r.result <- nil
-		s.is(rig.Next(s.T, done), tenure.ErrLost)
+		s.is(testnode.Next(s.T, done), tenure.ErrLost)
 	})
 }
 
-func TestASlotRunsOnceAlsoWhenItFails(t *testing.T) {
-	onBoth(t, func(s stage) {
+func TestSlotRunsOnceEvenIfItFails(t *testing.T) {
+	onBoth(t, func(s fixture) {
 		fail := func(context.Context, *tenure.Leadership) error { return errBody }
 		s.is(tenure.Once(s.ctx, "a/e", "2", fail, s.as("a")...), errBody)
 		s.is(tenure.Once(s.ctx, "a/e", "2", fail, s.as("a")...), tenure.ErrSkipped)
 		s.is(tenure.Once(s.ctx, "a/e", "1", fail, s.as("a")...), tenure.ErrSkipped)
-		s.is(tenure.Once(s.ctx, "a/e", "3", nothing, s.as("a")...), nil)
+		s.is(tenure.Once(s.ctx, "a/e", "3", noop, s.as("a", tenure.WithSlotSince("2"))...), tenure.ErrSkipped)
+		s.is(tenure.Once(s.ctx, "a/e", "3", noop, s.as("a")...), nil)
 	})
 }
 
-func TestObserversTellLedFromVacantFromUnknown(t *testing.T) {
-	onBoth(t, func(s stage) {
+func TestObserverReportsLedVacantAndUnknown(t *testing.T) {
+	onBoth(t, func(s fixture) {
 		events := make(chan tenure.Event, 64)
 		go func() {
 			for event := range tenure.Observe(s.ctx, "a/e", s.as("o")...) {
 				events <- event
 			}
 		}()
-		sees := func(view tenure.View) (*tenure.Holder, error) {
-			for event := rig.Next(s.T, events); event.View != view; {
-				event = rig.Next(s.T, events)
+		awaitView := func(view tenure.View) (*tenure.Holder, error) {
+			for event := testnode.Next(s.T, events); event.View != view; {
+				event = testnode.Next(s.T, events)
 			}
 			return tenure.Leader(s.ctx, "a/e", s.as("o")...)
 		}
-		if holder, err := sees(tenure.Vacant); holder != nil || err != nil {
+		if holder, err := awaitView(tenure.Vacant); holder != nil || err != nil {
 			s.Fatal("before any candidate:", holder, err)
 		}
 		runs, _ := s.lead(s.ctx, "a", tenure.WithValue("10.0.0.1:80 & more"))
-		r := rig.Next(s.T, runs)
-		if h, err := sees(tenure.Led); err != nil || h.ID != "a" || h.Token != r.Token || h.Value != "10.0.0.1:80 & more" {
+		r := testnode.Next(s.T, runs)
+		if h, err := awaitView(tenure.Led); err != nil || h.ID != "a" || h.Token != r.Token || h.Value != "10.0.0.1:80 & more" {
 			s.Fatal("while a leads:", h, err)
 		}
 		s.stop()
-		if holder, err := sees(tenure.Unknown); err == nil {
+		if holder, err := awaitView(tenure.Unknown); err == nil {
 			s.Fatal("without a port:", holder)
 		}
 	})
 }
 
-func TestABadNameEndsTheCampaign(t *testing.T) {
-	onBoth(t, func(s stage) {
+func TestInvalidNameEndsCampaign(t *testing.T) {
+	onBoth(t, func(s fixture) {
 		var problem *tenure.Problem
-		if err := tenure.Lead(s.ctx, "no blanks", nothing, s.as("a")...); !errors.As(err, &problem) || problem.Status != 400 {
+		if err := tenure.Lead(s.ctx, "no blanks", noop, s.as("a")...); !errors.As(err, &problem) || problem.Status != 400 {
 			s.Fatal(err)
 		}
 	})
 }
 
-func TestARivalKeepsOthersOut(t *testing.T) {
+func TestOccupyKeepsOthersOut(t *testing.T) {
 	port := tenuretest.NewPort()
 	defer port.Close()
-	s := stage{T: t, ctx: context.Background()}
+	s := fixture{T: t, ctx: context.Background()}
 	leave := port.Occupy("e")
-	s.is(tenure.Try(s.ctx, "e", nothing, port.Options()...), tenure.ErrSkipped)
+	s.is(tenure.Try(s.ctx, "e", noop, port.Options()...), tenure.ErrSkipped)
 	leave()
-	s.is(tenure.Try(s.ctx, "e", nothing, port.Options()...), nil)
+	s.is(tenure.Try(s.ctx, "e", noop, port.Options()...), nil)
 }

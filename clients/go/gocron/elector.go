@@ -5,7 +5,9 @@ package tenurecron
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"sync"
+	"time"
 
 	"github.com/go-co-op/gocron/v2"
 	"tenure.example/tenure"
@@ -20,7 +22,7 @@ type term struct {
 	leadership *tenure.Leadership
 }
 
-// check reads the clock: after a freeze, gocron's timers may fire before ctx is cancelled.
+// check reads the clock: after a pause, gocron's timers may fire before ctx is cancelled.
 func (t *term) check() error {
 	if t == nil || t.leadership.Check() != nil || t.ctx.Err() != nil {
 		return ErrNotLeader
@@ -28,11 +30,11 @@ func (t *term) check() error {
 	return nil
 }
 
-// run tells the body to stop when the term or gocron does.
+// run cancels the body when the term or the job is cancelled.
 func (t *term) run(job context.Context, body tenure.Body) error {
-	ctx, stop := context.WithCancelCause(job)
-	defer stop(nil)
-	defer context.AfterFunc(t.ctx, func() { stop(context.Cause(t.ctx)) })()
+	ctx, cancel := context.WithCancelCause(job)
+	defer cancel(nil)
+	defer context.AfterFunc(t.ctx, func() { cancel(context.Cause(t.ctx)) })()
 	return body(ctx, t.leadership)
 }
 
@@ -46,12 +48,41 @@ type Elector struct {
 
 var _ gocron.Elector = (*Elector)(nil)
 
-// Lead contends until ctx ends, and returns as [tenure.Lead] does. Call it once at a time.
+// Run starts the scheduler and contends while it runs. When ctx ends, Run shuts the scheduler down,
+// which waits for all jobs, and only then releases. It also returns if the scheduler is shut down
+// elsewhere, so that no leader stays without one.
+func (e *Elector) Run(ctx context.Context, scheduler gocron.Scheduler, election string, options ...tenure.Option) error {
+	scheduler.Start()
+	leadCtx, stopLeading := context.WithCancel(context.WithoutCancel(ctx))
+	defer stopLeading()
+	result := make(chan error, 1)
+	go func() { result <- e.Lead(leadCtx, election, options...) }()
+	for scheduler.Jobs() != nil { // nil only after Shutdown
+		select {
+		case err := <-result:
+			return errors.Join(err, scheduler.Shutdown())
+		case <-ctx.Done():
+			err := scheduler.Shutdown()
+			stopLeading()
+			<-result
+			return errors.Join(ctx.Err(), err)
+		case <-time.After(time.Second):
+		}
+	}
+	stopLeading()
+	<-result
+	return errors.New("tenure: the scheduler was shut down, so this process no longer contends")
+}
+
+// Lead contends until ctx ends, and returns as [tenure.Lead] does. Unlike [Elector.Run], it leaves
+// the scheduler to the caller, who must cancel ctx when that stops. Calls must not overlap.
 func (e *Elector) Lead(ctx context.Context, election string, options ...tenure.Option) error {
 	return tenure.Lead(ctx, election, func(ctx context.Context, l *tenure.Leadership) error {
+		slog.Info("tenure: this scheduler now runs the jobs", "election", election, "token", l.Token)
 		e.set(&term{ctx, l})
 		<-ctx.Done()
 		e.set(nil)
+		slog.Info("tenure: this scheduler now skips its ticks", "election", election, "cause", context.Cause(ctx))
 		e.tasks.Wait()
 		return nil
 	}, options...)
@@ -63,19 +94,25 @@ func (e *Elector) set(t *term) {
 	e.term = t
 }
 
-// IsLeader returns nil if a job may start now. It asks no port.
-func (e *Elector) IsLeader(context.Context) error {
+// IsLeader returns nil if a job may start now. It sends no request. gocron drops the error, so each
+// skipped tick is logged to [slog.Default].
+func (e *Elector) IsLeader(ctx context.Context) error {
 	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.term.check()
+	err := e.term.check()
+	e.mu.Unlock()
+	if err != nil {
+		slog.InfoContext(ctx, "tenure: skipping a tick", "reason", err)
+	}
+	return err
 }
 
-// Task makes a task that is told to stop in time, and for which the release waits. Of other tasks an
-// Elector only guards the start, because gocron does not tell it when they end.
+// Task makes a task that is told to stop in time, and for which the release waits. For other tasks
+// an Elector only guards the start, because gocron does not tell it when they end.
 func (e *Elector) Task(body tenure.Body) gocron.Task {
 	return gocron.NewTask(func(job context.Context) error {
 		term, err := e.enter()
 		if err != nil {
+			slog.Warn("tenure: skipping a tick", "reason", err)
 			return err
 		}
 		defer e.tasks.Done()

@@ -3,12 +3,12 @@ module tenure.example/tenure/gocron
 go 1.23
 
 require (
-	github.com/go-co-op/gocron/v2 v2.23.2
+	github.com/go-co-op/gocron/v2 v2.16.1
+	github.com/google/uuid v1.6.0
 	tenure.example/tenure v0.1.0
 )
 
 require (
-	github.com/google/uuid v1.6.0 // indirect
 	github.com/jonboulle/clockwork v0.5.0 // indirect
 	github.com/robfig/cron/v3 v3.0.1 // indirect
 )

@@ -18,7 +18,7 @@ import (
 
 	"github.com/go-co-op/gocron/v2"
 	"tenure.example/tenure"
-	"tenure.example/tenure/internal/rig"
+	"tenure.example/tenure/internal/testnode"
 	"tenure.example/tenure/tenuretest"
 )
 
@@ -36,16 +36,16 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-func say(word string, at time.Time) { fmt.Println(word, at.UnixNano()) }
+func emit(event string, at time.Time) { fmt.Println(event, at.UnixNano()) }
 
-// stamped notes the time before each question, so that a freeze behind the answer blames nobody.
+// stamped takes the time before each call, so that a pause after the call is not counted as a fault.
 type stamped struct{ *Elector }
 
 func (s stamped) IsLeader(ctx context.Context) error {
 	at := time.Now()
 	err := s.Elector.IsLeader(ctx)
 	if err == nil {
-		say("may", at)
+		emit("may", at)
 	}
 	return err
 }
@@ -58,10 +58,10 @@ func instance(kind string) {
 	skew, _ := time.ParseDuration(os.Getenv("SKEW"))
 	options := []tenure.Option{tenure.WithTTL(ttl), tenure.WithHang(ttl)}
 	endless := func(ctx context.Context, _ *tenure.Leadership) error {
-		say("begin", time.Now())
+		emit("begin", time.Now())
 		<-ctx.Done()
 		time.Sleep(2 * tick) // It is slow to stop.
-		say("end", time.Now())
+		emit("end", time.Now())
 		return nil
 	}
 	var elector Elector
@@ -88,7 +88,7 @@ func instance(kind string) {
 	}
 	scheduler.Start()
 	defer scheduler.Shutdown()
-	say("started", time.Now())
+	emit("started", time.Now())
 	if strings.HasPrefix(kind, "elector") {
 		fmt.Println(elector.Lead(ctx, "scheduler", options...))
 	}
@@ -99,59 +99,59 @@ func instance(kind string) {
 type announcing struct{ *Locker }
 
 func (a announcing) Lock(ctx context.Context, job string) (gocron.Lock, error) {
-	before := slot(time.Now(), time.Second)
+	before := slot(periodOf(time.Now(), time.Second))
 	lock, err := a.Locker.Lock(ctx, job)
-	if at, _ := time.Parse(time.RFC3339, before); err == nil && before == slot(time.Now(), time.Second) {
-		say("ran", at)
+	if at, _ := time.Parse(time.RFC3339, before); err == nil && before == slot(periodOf(time.Now(), time.Second)) {
+		emit("ran", at)
 	} else if errors.Is(err, tenure.ErrSkipped) {
-		say("skipped", at)
+		emit("skipped", at)
 	}
 	return lock, err
 }
 
 type app struct {
-	*rig.Child
+	*testnode.Child
 	t *testing.T
 }
 
 func start(t *testing.T, kind, url string, ttl time.Duration, env ...string) app {
-	a := app{rig.Start(t, append(env, "INSTANCE="+kind, "TENURE_HTTP="+url, "TTL="+ttl.String()), os.Args[0]), t}
-	a.says("started", 1)
+	a := app{testnode.Start(t, append(env, "INSTANCE="+kind, "TENURE_HTTP="+url, "TTL="+ttl.String()), os.Args[0]), t}
+	a.await("started", 1)
 	return a
 }
 
-func (a app) times(word string) (times []int64) {
+func (a app) times(event string) (times []int64) {
 	lines := strings.Split(a.Output(), "\n")
 	for _, line := range lines[:len(lines)-1] {
 		var at int64
-		if _, err := fmt.Sscanf(line, word+" %d", &at); err == nil {
+		if _, err := fmt.Sscanf(line, event+" %d", &at); err == nil {
 			times = append(times, at)
 		}
 	}
 	return times
 }
 
-// says waits for the nth such line, and gives its time.
-func (a app) says(word string, n int) int64 {
+// await waits for the nth such line, and returns its time.
+func (a app) await(event string, n int) int64 {
 	a.t.Helper()
-	rig.Until(a.t, "an instance says "+word, func() bool { return len(a.times(word)) >= n })
-	return a.times(word)[n-1]
+	testnode.Until(a.t, "an instance prints "+event, func() bool { return len(a.times(event)) >= n })
+	return a.times(event)[n-1]
 }
 
 func (a app) signal(s syscall.Signal) { a.Process.Signal(s) }
 
-func TestAThawedElectorLetsNoJobStart(t *testing.T) {
+func TestResumedElectorStartsNoJob(t *testing.T) {
 	t.Parallel()
-	node := rig.StartNode(t)
+	node := testnode.StartNode(t)
 	leader := start(t, "elector", node.URL, short)
-	leader.says("may", 1)
+	leader.await("may", 1)
 	rival := start(t, "elector", node.URL, short)
 	for range 3 {
 		seen := len(rival.times("may"))
 		leader.signal(syscall.SIGSTOP)
-		since := rival.says("may", seen+1)
+		since := rival.await("may", seen+1)
 		leader.signal(syscall.SIGCONT)
-		rival.says("may", seen+10)
+		rival.await("may", seen+10)
 		if last := slices.Max(leader.times("may")); last > since {
 			t.Fatalf("a job could start %v after the next one led", time.Duration(last-since))
 		}
@@ -159,52 +159,52 @@ func TestAThawedElectorLetsNoJobStart(t *testing.T) {
 	}
 }
 
-func TestAJobEndsBeforeTheNextBegins(t *testing.T) {
+func TestJobEndsBeforeSuccessorStarts(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{"elector, endless", "locker, endless"} {
 		t.Run(kind+", SIGTERM", func(t *testing.T) {
 			t.Parallel()
-			node := rig.StartNode(t)
-			a := start(t, kind, node.URL, rig.Long)
-			a.says("begin", 1)
-			b := start(t, kind, node.URL, rig.Long)
+			node := testnode.StartNode(t)
+			a := start(t, kind, node.URL, testnode.LongTTL)
+			a.await("begin", 1)
+			b := start(t, kind, node.URL, testnode.LongTTL)
 			a.signal(syscall.SIGTERM)
-			if b.says("begin", 1) < a.says("end", 1) {
+			if b.await("begin", 1) < a.await("end", 1) {
 				t.Error("both have run the job")
 			}
 		})
 		t.Run(kind+", its node is stopped", func(t *testing.T) {
 			t.Parallel()
-			node := rig.StartNode(t)
+			node := testnode.StartNode(t)
 			relay := node.StartRelay(t)
 			a := start(t, kind, relay.URL, 2*short)
-			a.says("begin", 1)
+			a.await("begin", 1)
 			b := start(t, kind, node.URL, 2*short)
 			relay.Process.Signal(syscall.SIGSTOP)
-			if b.says("begin", 1) < a.says("end", 1) {
+			if b.await("begin", 1) < a.await("end", 1) {
 				t.Error("both have run the job")
 			}
 		})
 	}
 }
 
-func TestATickRunsOnceDespiteSkewAndAFreeze(t *testing.T) {
+func TestTickRunsOnceDespiteSkewAndPause(t *testing.T) {
 	t.Parallel()
-	node := rig.StartNode(t)
+	node := testnode.StartNode(t)
 	early := start(t, "locker", node.URL, short)
 	late := start(t, "locker", node.URL, short, "SKEW=300ms")
-	late.says("skipped", 2)
+	late.await("skipped", 2)
 	early.signal(syscall.SIGSTOP)
-	late.says("ran", len(late.times("ran"))+2)
+	late.await("ran", len(late.times("ran"))+2)
 	early.signal(syscall.SIGCONT)
-	early.says("ran", len(early.times("ran"))+2)
+	early.await("ran", len(early.times("ran"))+2)
 	ticks := slices.Sorted(slices.Values(append(early.times("ran"), late.times("ran")...)))
 	if len(slices.Compact(slices.Clone(ticks))) != len(ticks) {
 		t.Errorf("a tick has run twice: %v", ticks)
 	}
 }
 
-func TestWithoutAPeriodALockOnlyExcludes(t *testing.T) {
+func TestLockWithoutPeriodOnlyExcludes(t *testing.T) {
 	port, ctx := tenuretest.NewPort(), context.Background()
 	defer port.Close()
 	a, b := NewLocker("jobs", 0, port.Options()...), NewLocker("jobs", 0, port.Options()...)
@@ -226,17 +226,17 @@ func TestWithoutAPeriodALockOnlyExcludes(t *testing.T) {
 	}
 }
 
-func TestASlotTakesEarlyAndLateTimers(t *testing.T) {
+func TestSlotToleratesEarlyAndLateTimers(t *testing.T) {
 	tick := time.Date(2030, 1, 2, 3, 4, 0, 0, time.FixedZone("", 3600))
 	for _, off := range []time.Duration{-time.Millisecond, 0, 50 * time.Second} {
-		if got := slot(tick.Add(off), time.Minute); got != "2030-01-02T02:04:00.000Z" {
+		if got := slot(periodOf(tick.Add(off), time.Minute)); got != "2030-01-02T02:04:00.000Z" {
 			t.Error(off, got)
 		}
 	}
 }
 
-// After a real thaw the cancellation mostly wins the race, so this state is made by hand.
-func TestAnElectorDoesNotWaitForTheCancellation(t *testing.T) {
+// After a real pause the cancellation usually wins the race, so the test builds this state directly.
+func TestElectorDoesNotWaitForCancellation(t *testing.T) {
 	port, ctx := tenuretest.NewPort(), context.Background()
 	defer port.Close()
 	var elector Elector

@@ -2,6 +2,7 @@ package tenurecron
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -13,59 +14,119 @@ import (
 	"tenure.example/tenure"
 )
 
+const maxElectionLen = 255
+
 // A Locker is for [gocron.WithDistributedLocker] and [gocron.WithDistributedJobLocker]. Each job has
 // an election, which is held until the job has returned.
 type Locker struct {
 	prefix  string
 	period  time.Duration
-	options []tenure.Option
-	held    sync.Map // the *term of each job that runs
+	created time.Time
+	client  func() (*tenure.Client, error)
+
+	handled   sync.Map // by job: the time.Time of the last period in which Lock was called
+	held      sync.Map // by job: the *run in progress
+	reporting sync.Map // the jobs that have a Task, and so a result
+}
+
+// A run is a job that holds its lock.
+type run struct {
+	term
+	result error // written by the job before it unlocks
 }
 
 var _ gocron.Locker = (*Locker)(nil)
 
 // NewLocker makes a locker whose elections are named prefix/JOB.
 //
-// A job runs at most once in each period on the clock, however short it is and however late another
-// scheduler comes. The period must not be longer than the time between two ticks: time.Minute suits
-// every cron line without seconds. With a period of 0, runs are only kept from overlapping.
+// A job runs at most once in each period on the clock. A tick that comes late, for example from the
+// queue of a limit mode, is also skipped if another scheduler has run the job since this one's
+// previous tick.
+//
+// Use the shortest time between two ticks of any job as the period: time.Minute suits every cron line
+// without seconds. With a period of 0, runs are only kept from overlapping.
 func NewLocker(prefix string, period time.Duration, options ...tenure.Option) *Locker {
-	return &Locker{prefix: prefix, period: period, options: options}
+	client := sync.OnceValues(func() (*tenure.Client, error) { return tenure.NewClient(options...) })
+	return &Locker{prefix: prefix, period: period, created: time.Now(), client: client}
 }
 
-// The @ is missing here because it marks what was replaced.
-var notInAName = regexp.MustCompile(`[^A-Za-z0-9._:/-]`)
+// An @ is escaped too, because it starts an escape.
+var invalidNameChars = regexp.MustCompile(`[^A-Za-z0-9._:/-]`)
+
+// election escapes the job's name, and replaces the end of a long one with a hash.
+func (l *Locker) election(job string) string {
+	name := l.prefix + "/" + invalidNameChars.ReplaceAllStringFunc(job, func(s string) string { return fmt.Sprintf("@%x", s) })
+	if len(name) <= maxElectionLen {
+		return name
+	}
+	hash := fmt.Sprintf("@@%.16x", sha256.Sum256([]byte(name)))
+	return name[:maxElectionLen-len(hash)] + hash
+}
 
 func (l *Locker) attempt(ctx context.Context, job string, body tenure.Body) error {
-	election := l.prefix + "/" + notInAName.ReplaceAllStringFunc(job, func(s string) string { return fmt.Sprintf("@%x", s) })
-	if l.period <= 0 {
-		return tenure.Try(ctx, election, body, l.options...)
+	client, err := l.client()
+	if err != nil {
+		return err
 	}
-	return tenure.Once(ctx, election, slot(time.Now(), l.period), body, l.options...)
+	var options []tenure.Option
+	if _, reports := l.reporting.Load(job); !reports {
+		options = append(options, tenure.WithoutResult())
+	}
+	if l.period <= 0 {
+		return client.Try(ctx, l.election(job), body, options...)
+	}
+	// gocron does not pass the tick's time. It lies after this job's previous tick, and not after now.
+	current := periodOf(time.Now(), l.period)
+	earliest := periodOf(l.created, l.period)
+	if previous, ok := l.handled.Swap(job, current); ok {
+		if previous.(time.Time).Equal(current) {
+			return fmt.Errorf("%w: the job has already had a tick in this period", tenure.ErrSkipped)
+		}
+		earliest = previous.(time.Time).Add(l.period)
+	}
+	return client.Once(ctx, l.election(job), slot(current), body, append(options, tenure.WithSlotSince(slot(earliest)))...)
 }
 
-// slot allows for a timer that fires a little before the wall clock reaches the tick.
-func slot(now time.Time, period time.Duration) string {
-	return now.Add(min(period/10, time.Second)).Truncate(period).UTC().Format("2006-01-02T15:04:05.000Z")
+// periodOf allows for a timer that fires a little before the wall clock reaches the tick.
+func periodOf(now time.Time, period time.Duration) time.Time {
+	return now.Add(min(period/10, time.Second)).Truncate(period)
 }
+
+func slot(period time.Time) string { return period.UTC().Format("2006-01-02T15:04:05.000Z") }
 
 // Lock returns an error that wraps [tenure.ErrSkipped] if another scheduler runs the job, or has run
-// it in this period. Other errors also go to [slog.Default], because gocron drops them.
+// this tick. gocron drops errors, so they are also logged to [slog.Default].
 func (l *Locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
-	locked, unlocked, released := make(chan struct{}), make(chan struct{}), make(chan struct{})
+	locked := make(chan struct{})
+	unlocked := make(chan struct{})
+	released := make(chan struct{})
 	var err error
+	// Once the job runs, only Unlock ends the attempt: a scheduler that shuts down waits for its jobs.
+	attemptCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	keepAttempt := context.AfterFunc(ctx, cancel)
 	go func() {
 		defer close(released)
-		err = l.attempt(ctx, job, func(ctx context.Context, leadership *tenure.Leadership) error {
-			term := &term{ctx, leadership}
-			l.held.Store(job, term)
-			defer l.held.CompareAndDelete(job, term)
+		defer cancel()
+		defer keepAttempt()
+		var current run
+		err = l.attempt(attemptCtx, job, func(ctx context.Context, leadership *tenure.Leadership) error {
+			keepAttempt()
+			current.term = term{ctx, leadership}
+			l.held.Store(job, &current)
+			defer l.held.CompareAndDelete(job, &current)
 			close(locked)
-			<-unlocked // also when told to stop: the job still runs
-			return nil
+			<-unlocked // even when told to stop, because the job still runs
+			return current.result
 		})
-		if err != nil && !errors.Is(err, tenure.ErrSkipped) && ctx.Err() == nil {
-			slog.Warn("tenure: a job has not got its lock, or has not kept it", "job", job, "error", err)
+		switch {
+		case errors.Is(err, current.result):
+			err = nil // The job's own error is not a failure of the lock.
+		case errors.Is(err, tenure.ErrSkipped):
+			slog.Info("tenure: skipping a tick", "job", job, "reason", err)
+		case current.leadership == nil:
+			slog.Warn("tenure: skipping a tick, which may not run anywhere", "job", job, "error", err)
+		default:
+			slog.Warn("tenure: a job lost its lock", "job", job, "error", err)
 		}
 	}()
 	select {
@@ -84,9 +145,10 @@ type lock func() error
 
 func (unlock lock) Unlock(context.Context) error { return unlock() }
 
-// Task makes a task that is told to stop when its lock is about to end. The job must have that name,
-// by [gocron.WithName].
+// Task makes a task that is told to stop when its lock is about to end, and whose result appears in
+// `tenure jobs`. The job must have that name, by [gocron.WithName].
 func (l *Locker) Task(job string, body tenure.Body) gocron.Task {
+	l.reporting.Store(job, true)
 	return gocron.NewTask(func(ctx context.Context) error {
 		held, ok := l.held.Load(job)
 		if !ok {
@@ -94,9 +156,11 @@ func (l *Locker) Task(job string, body tenure.Body) gocron.Task {
 			slog.Error(err.Error())
 			return err
 		}
-		if err := held.(*term).check(); err != nil {
-			return err
+		current := held.(*run)
+		if current.result = current.check(); current.result == nil {
+			current.result = errors.New("the job panicked")
+			current.result = current.run(ctx, body)
 		}
-		return held.(*term).run(ctx, body)
+		return current.result
 	})
 }

@@ -66,10 +66,10 @@ func (p *Port) remove(e *election, c *candidate) {
 	}
 }
 
-// outwait removes a candidate when it cannot believe in its lease any longer.
-func (p *Port) outwait(e *election, c *candidate) {
+// removeAfterLease removes a candidate when its lease has expired.
+func (p *Port) removeAfterLease(e *election, c *candidate) {
 	c.lost = true
-	time.AfterFunc(time.Until(c.told), func() {
+	time.AfterFunc(time.Until(c.deadline), func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.remove(e, c)

@@ -33,7 +33,7 @@ func (o *outbox) put(line any) {
 	}
 }
 
-// deliver sends lines until either end closes, and an empty one now and then against silence.
+// deliver sends lines until either end closes, and an empty one as a keepalive.
 func (p *Port) deliver(w http.ResponseWriter, r *http.Request, o *outbox, format string) {
 	for {
 		select {
@@ -57,11 +57,11 @@ func (p *Port) deliver(w http.ResponseWriter, r *http.Request, o *outbox, format
 	}
 }
 
-func answer(w http.ResponseWriter, body any) { json.NewEncoder(w).Encode(body) }
+func writeJSON(w http.ResponseWriter, body any) { json.NewEncoder(w).Encode(body) }
 
-func refuse(w http.ResponseWriter, status int, code, detail string) {
+func writeProblem(w http.ResponseWriter, status int, code, detail string) {
 	w.WriteHeader(status)
-	answer(w, tenure.Problem{Code: code, Title: "the test's port refuses", Detail: detail, Next: "see `tenure explain " + code + "`"})
+	writeJSON(w, tenure.Problem{Code: code, Title: "the test port rejected the request", Detail: detail, Next: "see `tenure explain " + code + "`"})
 }
 
 func (p *Port) contend(w http.ResponseWriter, r *http.Request) {
@@ -69,7 +69,7 @@ func (p *Port) contend(w http.ResponseWriter, r *http.Request) {
 		p.deliver(w, r, c.lines, "%s\n")
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.outwait(e, c)
+		p.removeAfterLease(e, c)
 	}
 }
 
@@ -80,17 +80,18 @@ func (p *Port) admit(w http.ResponseWriter, r *http.Request) (*election, *candid
 	e, slot := p.election(name), query.Get("slot")
 	switch {
 	case !validName.MatchString(name) || !validName.MatchString(id):
-		refuse(w, http.StatusBadRequest, "bad_request", "a name has 1 to 255 letters, digits and ._:/@-")
+		writeProblem(w, http.StatusBadRequest, "bad_request", "a name has 1 to 255 letters, digits and ._:/@-")
 	case e.find(id) != nil:
-		refuse(w, http.StatusConflict, "duplicate", id+" contends already")
+		writeProblem(w, http.StatusConflict, "duplicate", id+" contends already")
 	case e.leader != nil && (slot != "" || query.Has("wait_ms")):
-		refuse(w, http.StatusConflict, "not_elected", e.leader.ID+" leads")
-	case slot != "" && slot <= e.slot:
-		refuse(w, http.StatusConflict, "slot_taken", e.slot+" has been taken")
+		writeProblem(w, http.StatusConflict, "not_elected", e.leader.ID+" leads")
+	case slot != "" && cmp.Or(query.Get("slot_since"), slot) <= e.slot:
+		writeProblem(w, http.StatusConflict, "slot_taken", e.slot+" has been taken")
 	default:
 		ttl, _ := strconv.Atoi(query.Get("ttl_ms"))
 		c := &candidate{ttl: time.Duration(ttl) * time.Millisecond, lines: newOutbox()}
-		c.ID, c.Value = id, cmp.Or(query.Get("value"), id)
+		c.ID = id
+		c.Value = cmp.Or(query.Get("value"), id)
 		c.priority, _ = strconv.Atoi(query.Get("priority"))
 		c.lines.put(object{"event": "contends", "ttl_ms": ttl})
 		e.slot = max(e.slot, slot)
@@ -105,12 +106,12 @@ func (p *Port) check(w http.ResponseWriter, r *http.Request) {
 	defer p.mu.Unlock()
 	switch c := p.election(r.PathValue("election")).find(r.PathValue("id")); {
 	case c == nil:
-		refuse(w, http.StatusNotFound, "no_candidate", "it does not contend")
+		writeProblem(w, http.StatusNotFound, "no_candidate", "it does not contend")
 	case c.Token == 0 || c.lost:
-		answer(w, object{"leads": false})
+		writeJSON(w, object{"leads": false})
 	default:
-		c.told = time.Now().Add(c.ttl)
-		answer(w, object{"leads": true, "token": c.Token, "valid_ms": c.ttl.Milliseconds()})
+		c.deadline = time.Now().Add(c.ttl)
+		writeJSON(w, object{"leads": true, "token": c.Token, "valid_ms": c.ttl.Milliseconds()})
 	}
 }
 
@@ -121,19 +122,20 @@ func (p *Port) release(w http.ResponseWriter, r *http.Request) {
 	token, _ := strconv.ParseUint(r.URL.Query().Get("token"), 10, 64)
 	switch c := e.find(r.PathValue("id")); {
 	case c == nil:
-		refuse(w, http.StatusNotFound, "no_candidate", "it does not contend")
+		writeProblem(w, http.StatusNotFound, "no_candidate", "it does not contend")
 	case c.Token != token:
-		refuse(w, http.StatusConflict, "token_changed", "it has another token")
+		writeProblem(w, http.StatusConflict, "token_changed", "it has another token")
 	default:
+		c.lines.put(object{"event": "left"})
 		p.remove(e, c)
-		answer(w, object{"left": true})
+		writeJSON(w, object{"left": true})
 	}
 }
 
-func (p *Port) stands(w http.ResponseWriter, r *http.Request) {
+func (p *Port) state(w http.ResponseWriter, r *http.Request) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	answer(w, p.election(r.PathValue("election")).event("now"))
+	writeJSON(w, p.election(r.PathValue("election")).event("now"))
 }
 
 func (p *Port) observe(w http.ResponseWriter, r *http.Request) {

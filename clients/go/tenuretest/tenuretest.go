@@ -45,7 +45,7 @@ type candidate struct {
 	priority int
 	ttl      time.Duration
 	lost     bool
-	told     time.Time // until when it may believe that it leads
+	deadline time.Time // the latest that a check has granted
 	lines    *outbox
 }
 
@@ -55,9 +55,9 @@ func NewPort() *Port {
 	const path = "/v1/elections/{election}"
 	routes := http.NewServeMux()
 	routes.HandleFunc("GET /v1", func(w http.ResponseWriter, _ *http.Request) {
-		answer(w, object{"version": tenure.Version, "can": []string{"candidates", "wait_ms", "slot"}})
+		writeJSON(w, object{"version": tenure.Version, "can": []string{"candidates", "wait_ms", "slot", "slot_since"}})
 	})
-	routes.HandleFunc("GET "+path, p.stands)
+	routes.HandleFunc("GET "+path, p.state)
 	routes.HandleFunc("GET "+path+"/events", p.observe)
 	routes.HandleFunc("PUT "+path+"/candidates/{id}", p.contend)
 	routes.HandleFunc("POST "+path+"/candidates/{id}/check", p.check)
@@ -73,8 +73,8 @@ func (p *Port) Close() {
 	p.server.Close()
 }
 
-// Options lead to this port, whatever the environment says. Each call gives another id, so that one
-// process can play several candidates.
+// Options select this port, whatever the environment says. Each call returns a new id, so that one
+// process can run several candidates.
 func (p *Port) Options() []tenure.Option {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -86,7 +86,7 @@ func (p *Port) Options() []tenure.Option {
 }
 
 // Lose revokes the present tenure: the leader's context is cancelled and its Check fails. The next
-// one leads when its body has returned, or its lease is over. Lose says whether anybody led, and does
+// one leads when its body has returned, or its lease is over. Lose reports whether anybody led, and does
 // not wait.
 func (p *Port) Lose(election string) bool {
 	p.mu.Lock()
@@ -95,13 +95,13 @@ func (p *Port) Lose(election string) bool {
 	c := e.leader
 	if c != nil {
 		c.lines.put(object{"event": "lost", "token": c.Token, "reason": "evicted"})
-		p.outwait(e, c)
+		p.removeAfterLease(e, c)
 	}
 	return c != nil
 }
 
 // HandOver asks the leader to stop: its context is cancelled, and it leads until its body has
-// returned. HandOver says whether anybody led, and does not wait.
+// returned. HandOver reports whether anybody led, and does not wait.
 func (p *Port) HandOver(election string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

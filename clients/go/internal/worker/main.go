@@ -20,8 +20,8 @@ var (
 	hang      = flag.Int("hang-ms", 0, "for how long it may hang")
 	step      = flag.Int("step-ms", 50, "the length of a step")
 	steps     = flag.Int("steps", 0, "return after so many steps")
-	rude      = flag.Bool("rude", false, "finish each step, whatever the body is told")
-	busy      = flag.Int("busy-ms", 0, "sleep rudely after the third step")
+	rude      = flag.Bool("rude", false, "finish each step even when told to stop")
+	busy      = flag.Int("busy-ms", 0, "sleep uninterruptibly after the third step")
 	elections = flag.Int("elections", 0, "contend for so many elections at once")
 	kill      = flag.Bool("kill", false, "use the kernel's timer")
 	try       = flag.Bool("try", false, "do not wait")
@@ -30,28 +30,28 @@ var (
 
 func ms(n int) time.Duration { return time.Duration(n) * time.Millisecond }
 
-func say(word string, token uint64, at time.Time) {
-	if *elections == 0 || word == "elected" || word == "over" {
-		fmt.Println(word, token, at.UnixNano())
+func emit(event string, token uint64, at time.Time) {
+	if *elections == 0 || event == "elected" || event == "over" {
+		fmt.Println(event, token, at.UnixNano())
 	}
 }
 
 func body(ctx context.Context, l *tenure.Leadership) error {
-	say("elected", l.Token, time.Now())
-	defer func() { say("over", l.Token, time.Now()) }()
-	told := ctx.Done()
+	emit("elected", l.Token, time.Now())
+	defer func() { emit("over", l.Token, time.Now()) }()
+	cancelled := ctx.Done()
 	if *rude {
-		told = nil
+		cancelled = nil
 	}
 	for done := 1; ; done++ {
 		at := time.Now()
 		if err := l.Check(); err != nil {
 			return err
 		}
-		say("work", l.Token, at)
+		emit("work", l.Token, at)
 		select {
 		case <-time.After(ms(*step)):
-		case <-told:
+		case <-cancelled:
 		}
 		if done == 3 && *busy > 0 {
 			time.Sleep(ms(*busy))
@@ -94,7 +94,7 @@ func main() {
 	flag.CommandLine.Parse(os.Args[2:])
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
-	say("started", 0, time.Now())
+	emit("started", 0, time.Now())
 
 	results := make(chan error)
 	for i := range max(*elections, 1) {
@@ -107,7 +107,7 @@ func main() {
 	for range max(*elections, 1) {
 		switch err := <-results; {
 		case errors.Is(err, tenure.ErrSkipped):
-			say("skipped", 0, time.Now())
+			emit("skipped", 0, time.Now())
 		case errors.Is(err, errors.ErrUnsupported):
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(3)
@@ -116,5 +116,5 @@ func main() {
 			os.Exit(1)
 		}
 	}
-	say("left", 0, time.Now())
+	emit("left", 0, time.Now())
 }

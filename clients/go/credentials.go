@@ -16,7 +16,7 @@ import (
 	"unicode/utf16"
 )
 
-// parseURLs never repeats an address in an error: it may hold a secret.
+// parseURLs never quotes an address in an error: it may hold a secret.
 func parseURLs(lists []string) ([]string, error) {
 	all := strings.Join(lists, " ")
 	if strings.Contains(all, "@") {
@@ -29,7 +29,7 @@ func parseURLs(lists []string) ([]string, error) {
 		}
 		u, err := url.Parse(text)
 		if err == nil && u.Scheme == "tenure" {
-			return nil, errors.New("tenure: an address with tenure:// names a port that speaks no HTTP: give the address of the node's --http, such as http://127.0.0.1:7480")
+			return nil, errors.New("tenure: an address with tenure:// is not an HTTP port: give the address of the node's --http, such as http://127.0.0.1:7480")
 		}
 		if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || strings.ContainsAny(text, "?#") {
 			return nil, fmt.Errorf("tenure: address %d is not of the form http[s]://HOST:PORT[/PATH]: give the address of a node's --http, or of `tenure agent` for another store", i+1)
@@ -42,15 +42,15 @@ func parseURLs(lists []string) ([]string, error) {
 	return ports, nil
 }
 
-// savedText reads a file as editors and PowerShell save it: UTF-8, or UTF-16 behind its mark.
-func savedText(name string) ([]byte, error) {
+// readTextFile reads a file as editors and PowerShell save it: UTF-8, or UTF-16 with a byte order mark.
+func readTextFile(name string) ([]byte, error) {
 	file, err := os.Open(name)
 	if err != nil {
-		// The name is left out: people put the secret itself where its file belongs.
+		// Omit the file name: people sometimes pass the secret itself instead.
 		return nil, errors.Unwrap(err)
 	}
 	defer file.Close()
-	data, err := io.ReadAll(io.LimitReader(file, longestAnswer))
+	data, err := io.ReadAll(io.LimitReader(file, maxBodySize))
 	var order binary.ByteOrder
 	switch {
 	case err != nil:
@@ -69,11 +69,11 @@ func savedText(name string) ([]byte, error) {
 	return []byte(string(utf16.Decode(units))), nil
 }
 
-// secret gives the token to show, or "" if there is none.
-func (s *settings) secret() (string, error) {
-	secret := strings.TrimSpace(s.token)
-	if s.tokenFile != "" {
-		text, err := savedText(s.tokenFile)
+// bearerToken returns the token, or "" if there is none.
+func (c *config) bearerToken() (string, error) {
+	secret := strings.TrimSpace(c.token)
+	if c.tokenFile != "" {
+		text, err := readTextFile(c.tokenFile)
 		if err != nil {
 			return "", fmt.Errorf("tenure: the token file cannot be read: %w; check TENURE_HTTP_TOKEN_FILE or WithTokenFile", err)
 		}
@@ -84,7 +84,7 @@ func (s *settings) secret() (string, error) {
 			}
 		}
 		if len(lines) != 1 {
-			return "", fmt.Errorf("tenure: the token file %s has %d lines besides comments: it must hold the token on one line", s.tokenFile, len(lines))
+			return "", fmt.Errorf("tenure: the token file %s has %d lines besides comments: it must hold the token on one line", c.tokenFile, len(lines))
 		}
 		secret = lines[0]
 	}
@@ -94,32 +94,32 @@ func (s *settings) secret() (string, error) {
 	return secret, nil
 }
 
-func (s *settings) tlsConfig() (*tls.Config, error) {
-	config := &tls.Config{}
-	if s.ca != "" {
-		text, err := savedText(s.ca)
+func (c *config) tlsConfig() (*tls.Config, error) {
+	tlsConfig := &tls.Config{}
+	if c.ca != "" {
+		text, err := readTextFile(c.ca)
 		if err != nil {
 			return nil, fmt.Errorf("tenure: the CA file cannot be read: %w; check TENURE_HTTP_CA or WithCA", err)
 		}
-		config.RootCAs = x509.NewCertPool()
-		if !config.RootCAs.AppendCertsFromPEM(text) {
-			return nil, fmt.Errorf("tenure: the CA file %s has no certificate: it must be PEM, with a line BEGIN CERTIFICATE", s.ca)
+		tlsConfig.RootCAs = x509.NewCertPool()
+		if !tlsConfig.RootCAs.AppendCertsFromPEM(text) {
+			return nil, fmt.Errorf("tenure: the CA file %s has no certificate: it must be PEM, with a line BEGIN CERTIFICATE", c.ca)
 		}
 	}
-	if s.certFile == "" && s.keyFile == "" {
-		return config, nil
+	if c.certFile == "" && c.keyFile == "" {
+		return tlsConfig, nil
 	}
-	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		return s.certificate()
+	tlsConfig.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		return c.certificate()
 	}
-	_, err := s.certificate()
-	return config, err
+	_, err := c.certificate()
+	return tlsConfig, err
 }
 
 // certificate looks for the key in the certificate's file if it has no file of its own.
-func (s *settings) certificate() (*tls.Certificate, error) {
-	cert, certErr := savedText(s.certFile)
-	key, keyErr := savedText(cmp.Or(s.keyFile, s.certFile))
+func (c *config) certificate() (*tls.Certificate, error) {
+	cert, certErr := readTextFile(c.certFile)
+	key, keyErr := readTextFile(cmp.Or(c.keyFile, c.certFile))
 	pair, pairErr := tls.X509KeyPair(cert, key)
 	if err := cmp.Or(certErr, keyErr, pairErr); err != nil {
 		return nil, fmt.Errorf("tenure: the client certificate cannot be used: %w; TENURE_HTTP_CERT and TENURE_HTTP_KEY, or WithCertificate, must name PEM files without a password", err)

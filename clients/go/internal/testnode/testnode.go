@@ -1,8 +1,9 @@
-// Package rig starts real nodes for the tests of this module and its plug-in.
-package rig
+// Package testnode starts real nodes for the tests of this module and its plug-in.
+package testnode
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"io"
 	"log"
@@ -17,18 +18,18 @@ import (
 	"time"
 )
 
-// Patience is the longest wait for something that should come at once.
-const Patience = 40 * time.Second
+// Timeout is the longest wait for something that should come at once.
+const Timeout = 40 * time.Second
 
-// Long is a lease that cannot run out while a test waits.
-const Long = 4 * Patience
+// LongTTL is a lease that cannot run out while a test waits.
+const LongTTL = 4 * Timeout
 
-// Until waits until holds is true.
-func Until(t *testing.T, what string, holds func() bool) {
+// Until waits until condition is true.
+func Until(t *testing.T, what string, condition func() bool) {
 	t.Helper()
-	for end := time.Now().Add(Patience); !holds(); time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(Timeout); !condition(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("waited in vain until %s", what)
+			t.Fatalf("timed out waiting until %s", what)
 		}
 	}
 }
@@ -39,8 +40,8 @@ func Next[T any](t *testing.T, values <-chan T) T {
 	select {
 	case value := <-values:
 		return value
-	case <-time.After(Patience):
-		t.Fatal("waited in vain for a value")
+	case <-time.After(Timeout):
+		t.Fatal("timed out waiting for a value")
 		panic("not reached")
 	}
 }
@@ -52,14 +53,14 @@ type Child struct {
 }
 
 // Start starts a process, with variables added to its environment.
-func Start(t *testing.T, env []string, words ...string) *Child {
+func Start(t *testing.T, env []string, args ...string) *Child {
 	t.Helper()
 	output, err := os.CreateTemp(t.TempDir(), "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer output.Close()
-	child := &Child{exec.Command(words[0], words[1:]...), output.Name()}
+	child := &Child{exec.Command(args[0], args[1:]...), output.Name()}
 	child.Env, child.Stdout, child.Stderr = append(os.Environ(), env...), output, output
 	if err := child.Start(); err != nil {
 		t.Fatalf("%v; TENURE_PROGRAM names the program `tenure`", err)
@@ -68,7 +69,7 @@ func Start(t *testing.T, env []string, words ...string) *Child {
 		child.Process.Kill()
 		child.Wait()
 		if t.Failed() {
-			t.Logf("%v:\n%s", words, child.Output())
+			t.Logf("%v:\n%s", args, child.Output())
 		}
 	})
 	return child
@@ -102,7 +103,7 @@ func startNode(t *testing.T, flags ...string) *Node {
 		dir = t.TempDir()
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	// A node tells the HTTP port that it has got from the system, but not its other one.
+	// A node prints the HTTP port that the system assigned, but not its peer port.
 	free, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -120,13 +121,32 @@ func startNode(t *testing.T, flags ...string) *Node {
 			return false
 		}
 		node.URL = found[1]
-		answer, err := http.Get(node.URL + "/readyz")
-		return err == nil && answer.Body.Close() == nil && answer.StatusCode == http.StatusOK
+		response, err := http.Get(node.URL + "/readyz")
+		return err == nil && response.Body.Close() == nil && response.StatusCode == http.StatusOK
 	})
 	return node
 }
 
-// Proxy passes requests on to the node.
+// LastResult returns the result of a job's latest run, or "" if the election is not a job.
+func (n *Node) LastResult(t *testing.T, election string) string {
+	t.Helper()
+	output, _ := exec.Command(n.Path, "jobs", "--json", "--url", "tenure://"+n.address).Output()
+	var jobs []struct {
+		Election string
+		LastRun  struct{ Result string } `json:"last_run"`
+	}
+	if err := json.Unmarshal(output, &jobs); err != nil {
+		t.Fatalf("tenure jobs: %v: %s", err, output)
+	}
+	for _, job := range jobs {
+		if job.Election == election {
+			return job.LastRun.Result
+		}
+	}
+	return ""
+}
+
+// Proxy forwards requests to the node.
 func (n *Node) Proxy() http.Handler {
 	target, _ := url.Parse(n.URL)
 	proxy := httputil.NewSingleHostReverseProxy(target)

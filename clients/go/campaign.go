@@ -1,0 +1,267 @@
+package tenure
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"time"
+)
+
+const (
+	// How long a port may wait for its store: briefly while other addresses are untried.
+	firstStoreTimeout = 1500 * time.Millisecond
+	retryStoreTimeout = 5 * time.Second
+	// A single attempt tries this often at least, since one address may stand for several ports.
+	minTries = 3
+)
+
+// A campaign is one call of Lead, Try or Once.
+type campaign struct {
+	config
+	ports     *picker
+	log       *slog.Logger
+	path      string
+	single    bool       // Try or Once
+	killTimer *killTimer // nil without WithKill
+}
+
+func (c *Client) newCampaign(election string, options []Option) (*campaign, error) {
+	config := c.config.with(options)
+	if config.id == "" {
+		return nil, errors.New("tenure: the id is empty: give a name, or leave WithID out")
+	}
+	if config.ttl < time.Millisecond {
+		return nil, fmt.Errorf("tenure: a lease of %v is too short: give a duration such as 5*time.Second", config.ttl)
+	}
+	ports, err := c.newPicker(election, config.logger)
+	if err != nil {
+		return nil, err
+	}
+	path := electionPath(election) + "/candidates/" + url.PathEscape(config.id)
+	campaign := &campaign{config: config, ports: ports, log: ports.log, path: path}
+	if config.kill {
+		campaign.killTimer, err = newKillTimer()
+	}
+	return campaign, err
+}
+
+func (c *campaign) close() {
+	if c.killTimer != nil {
+		c.killTimer.close()
+	}
+}
+
+// requestTimeout bounds a request that the port can answer without its store.
+func (c *campaign) requestTimeout() time.Duration {
+	return min(max(c.ttl/4, 500*time.Millisecond), 2*time.Second)
+}
+
+func (c *campaign) lead(ctx context.Context, body Body) error {
+	// The first address should be the nearest, where the port can watch this process.
+	c.ports.index = 0
+	for {
+		reg, err := c.contend(ctx, nil)
+		if err != nil {
+			return err
+		}
+		retry, err := newCandidacy(c, reg).run(ctx, body)
+		if !retry {
+			return err
+		}
+		if errors.Is(err, errNoChecks) {
+			sleep(ctx, c.ttl) // Let the lease expire, so that another candidate gets it.
+		}
+		if err := backoff(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+func (c *campaign) attempt(ctx context.Context, slot string, body Body) error {
+	c.single = true
+	params := url.Values{"wait_ms": {"0"}}
+	if slot != "" {
+		params = url.Values{"slot": {slot}}
+	}
+	reg, err := c.contend(ctx, params)
+	if err != nil {
+		return err
+	}
+	_, err = newCandidacy(c, reg).run(ctx, body)
+	return err
+}
+
+// contend tries the addresses in turn until a port registers the candidate.
+func (c *campaign) contend(ctx context.Context, params url.Values) (*registration, error) {
+	var inDoubt error // of a request that may have won the election or taken the slot
+	giveUp := now() + min(c.ttl, retryStoreTimeout)
+	for {
+		timeout := firstStoreTimeout
+		if c.ports.triedAll() {
+			timeout = retryStoreTimeout
+		}
+		reg, err := c.register(ctx, params, timeout, timeout+responseTimeout)
+		exhausted := c.single && now() > giveUp && c.ports.failures+1 >= max(len(c.ports.client.urls), minTries)
+		switch {
+		case err == nil:
+			return reg, nil
+		case ctx.Err() != nil:
+			return nil, ctx.Err()
+		case hasCode(err, "duplicate") && inDoubt != nil && !exhausted:
+			// Probably this attempt's earlier request, which its port is about to withdraw.
+		case c.single && hasCode(err, "not_elected", "slot_taken", "duplicate", "banned"):
+			if inDoubt != nil && (hasCode(err, "duplicate") || !hasCode(inDoubt, "no_quorum")) {
+				return nil, fmt.Errorf("tenure: the turn is taken, perhaps by a request of this process that failed: %w", inDoubt)
+			}
+			return nil, fmt.Errorf("%w: %w", ErrSkipped, err)
+		case isPermanent(err):
+			return nil, err
+		case exhausted:
+			return nil, fmt.Errorf("tenure: no port can serve the request, so the work may not be running anywhere: %w", err)
+		case errors.As(err, new(unknownOutcome)) && (inDoubt == nil || hasCode(inDoubt, "no_quorum")):
+			inDoubt = err
+		}
+		if err := c.ports.failed(ctx, err); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// A registration is one PUT request at one port, which lasts as long as its response stream.
+type registration struct {
+	endpoint
+	*stream
+	capabilities []string
+	portID       string        // empty at older ports
+	ttl, hang    time.Duration // as granted by the port
+	lease        lease         // from the first line, if the candidate already leads
+	sent         time.Duration
+	ended        chan struct{} // closed when the stream has ended
+}
+
+// A lease is the part of a response that grants time, counted from when the request was sent.
+type lease struct {
+	Token   uint64
+	ValidMS int64 `json:"valid_ms"`
+	Resume  string
+}
+
+// register sends a PUT to the current address. The port waits storeTimeout for its store.
+func (c *campaign) register(ctx context.Context, params url.Values, storeTimeout, timeout time.Duration) (*registration, error) {
+	reg := &registration{endpoint: c.ports.current(), ended: make(chan struct{})}
+	// Not cached: the port may have been replaced by another release. This request also detects a
+	// frozen port sooner than the PUT would.
+	var info struct{ Can []string }
+	var problem *Problem
+	_, err := reg.call(ctx, c.requestTimeout(), http.MethodGet, "/v1", &info)
+	if err != nil && !(errors.As(err, &problem) && problem.Status == http.StatusNotFound) {
+		return nil, err
+	}
+	reg.capabilities = info.Can
+	query, err := c.query(reg, params, storeTimeout)
+	if err != nil {
+		return nil, err
+	}
+	var line []byte
+	reg.sent = now()
+	reg.stream, line, err = reg.openStream(ctx, http.MethodPut, c.path+"?"+query.Encode(), timeout, streamIdleTimeout+c.ttl)
+	if err != nil {
+		if !errors.As(err, &problem) || problem.Status >= 500 {
+			err = unknownOutcome{err}
+		}
+		return nil, err
+	}
+	var first struct {
+		lease
+		Event, Ends, Port string
+		TTL               int64 `json:"ttl_ms"`
+		Hang              int64 `json:"hang_ms"`
+	}
+	if json.Unmarshal(line, &first) != nil || first.Event != "contends" || first.TTL <= 0 {
+		reg.close()
+		return nil, unknownOutcome{fmt.Errorf("%s is not a Tenure port: unexpected first line", reg.url)}
+	}
+	c.ports.succeeded()
+	reg.portID = first.Port
+	reg.ttl = time.Duration(first.TTL) * time.Millisecond
+	reg.hang = reg.ttl
+	if first.Ends == "process" && first.Hang > 0 {
+		reg.hang = time.Duration(first.Hang) * time.Millisecond
+	}
+	if reg.supports("grant") {
+		reg.lease = first.lease
+	}
+	return reg, nil
+}
+
+func (r *registration) supports(name string) bool { return slices.Contains(r.capabilities, name) }
+
+func (c *campaign) reportsRun(reg *registration) bool {
+	return c.single && !c.withoutResult && reg.supports("result")
+}
+
+// pinned encodes a query so that any port but this registration's rejects the request.
+func (r *registration) pinned(query url.Values) string {
+	if r.portID != "" {
+		query.Set("port", r.portID)
+	}
+	if len(query) == 0 {
+		return ""
+	}
+	return "?" + query.Encode()
+}
+
+// query builds the parameters of a PUT. A port rejects parameters that it does not list.
+func (c *campaign) query(reg *registration, required url.Values, storeTimeout time.Duration) (url.Values, error) {
+	query := url.Values{"checks": {"true"}, "ttl_ms": {millis(c.ttl)}}
+	if c.value != "" {
+		query.Set("value", c.value)
+	}
+	if c.priority != 0 {
+		query.Set("priority", strconv.Itoa(int(c.priority)))
+	}
+	if c.rank != 0 {
+		query.Set("rank", strconv.FormatUint(c.rank, 10))
+	}
+	if pid, started, host, ok := thisProcess(); ok && reg.supports("pid") && !c.withoutPID {
+		query.Set("pid", pid)
+		query.Set("pid_started", started)
+		query.Set("pid_host", host)
+	}
+	optional := map[string]string{"hang_ms": millis(max(c.hang, c.ttl)), "grant": "true", "timeout_ms": millis(storeTimeout)}
+	for name, value := range optional {
+		if reg.supports(name) {
+			query.Set(name, value)
+		}
+	}
+	if c.reportsRun(reg) {
+		query.Set("run", "true")
+	}
+	if reg.supports("resume") {
+		query.Set("resumable", "true")
+	}
+	for name, values := range required {
+		if !reg.supports(name) {
+			err := fmt.Errorf("tenure: the port does not support %q: it is of an older release, or its store cannot do that", name)
+			if name == "resume" {
+				return nil, err // Another port may support it.
+			}
+			return nil, permanentError{err}
+		}
+		query[name] = values
+	}
+	if slot := query.Get("slot"); c.slotSince != "" && c.slotSince < slot {
+		if reg.supports("slot_since") {
+			query.Set("slot_since", c.slotSince)
+		} else {
+			query.Set("slot", c.slotSince)
+		}
+	}
+	return query, nil
+}

@@ -1,0 +1,283 @@
+package tenure
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// A candidacy lasts from the first PUT to the DELETE. It has at most one tenure, which may move from
+// port to port. The caller's goroutine runs the body, and another one runs renew.
+type candidacy struct {
+	*campaign
+	changed chan struct{} // wakes the caller's goroutine
+
+	mu        sync.Mutex
+	reg       *registration // the latest
+	connected bool
+	token     uint64        // 0 until elected
+	resumeKey string        // lets the tenure move to another port
+	deadline  time.Duration // by now()
+	ended     error         // why no body may start any more
+	running   *Leadership
+	stopTimer *time.Timer // tells the running body to stop
+}
+
+func newCandidacy(c *campaign, reg *registration) *candidacy {
+	candidacy := &candidacy{campaign: c, changed: make(chan struct{}, 1)}
+	candidacy.attach(reg)
+	return candidacy
+}
+
+// attach switches to a new registration, and applies the lease from its first line.
+func (c *candidacy) attach(reg *registration) {
+	c.mu.Lock()
+	c.reg = reg
+	c.connected = true
+	c.mu.Unlock()
+	if reg.lease.Token != 0 {
+		c.setToken(reg.lease.Token)
+		c.extend(reg.lease, reg.sent)
+	}
+	notify(c.changed)
+}
+
+// run returns after the release. retry says whether Lead should contend again.
+func (c *candidacy) run(ctx context.Context, body Body) (retry bool, err error) {
+	// The lease is renewed while the body stops, so renewal outlives ctx.
+	renewCtx, stopRenewing := context.WithCancel(context.WithoutCancel(ctx))
+	renewDone := make(chan struct{})
+	go func() {
+		defer close(renewDone)
+		c.renew(renewCtx)
+	}()
+	result := errors.New("the body panicked")
+	defer func() {
+		c.awaitResume()
+		stopRenewing()
+		<-renewDone // The resume key must not be used after the DELETE.
+		c.release(context.WithoutCancel(ctx), result)
+	}()
+	retry, result = c.runBodies(ctx, body)
+	return retry, result
+}
+
+func (c *candidacy) runBodies(ctx context.Context, body Body) (retry bool, err error) {
+	for {
+		if err := c.awaitLease(ctx); err != nil {
+			return !c.single && ctx.Err() == nil && !isPermanent(err), err
+		}
+		bodyCtx, l := c.start(ctx)
+		if l == nil {
+			continue
+		}
+		cause, err := c.runBody(bodyCtx, l, body)
+		// A body that never saw the stop has done all its work. It has finished if the lease held.
+		if cause == ErrExpiring && !bodyCtx.noticed.Load() && !l.checkFailed() && c.awaitLease(ctx) == nil {
+			cause = nil
+		}
+		failed := err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, ErrLost) && !errors.Is(err, cause)
+		switch {
+		case cause == nil, failed && ctx.Err() != nil:
+			return false, err
+		case ctx.Err() != nil:
+			return false, ctx.Err()
+		case c.single && failed:
+			return false, errors.Join(cause, err)
+		case c.single:
+			return false, cause
+		case failed:
+			c.log.Warn("tenure: the body failed while it stopped", "token", l.Token, "error", err)
+		default:
+			c.log.Info("tenure: the body was stopped", "token", l.Token, "cause", cause)
+		}
+	}
+}
+
+// awaitLease waits until the lease is long enough to start a body.
+func (c *candidacy) awaitLease(ctx context.Context) error {
+	var timeout <-chan time.Time
+	if c.single {
+		timeout = time.After(responseTimeout + min(c.ttl, responseTimeout))
+	}
+	for ctx.Err() == nil {
+		c.mu.Lock()
+		ended := c.ended
+		ready := c.deadline-now() > c.stopTime()
+		c.mu.Unlock()
+		if ended != nil || ready {
+			return ended
+		}
+		select {
+		case <-c.changed:
+		case <-ctx.Done():
+		case <-timeout:
+			return fmt.Errorf("%w: the port did not confirm the lease", ErrLost)
+		}
+	}
+	return ctx.Err()
+}
+
+// stopTime is how long a body has to stop when its lease is not renewed.
+func (c *candidacy) stopTime() time.Duration { return c.reg.ttl / 5 }
+
+// A bodyContext records whether the body can have seen its cancellation.
+type bodyContext struct {
+	context.Context
+	noticed atomic.Bool
+}
+
+func (b *bodyContext) Done() <-chan struct{} {
+	b.noticed.Store(true)
+	return b.Context.Done()
+}
+
+func (b *bodyContext) Err() error {
+	err := b.Context.Err()
+	if err != nil {
+		b.noticed.Store(true)
+	}
+	return err
+}
+
+// Value is how context.Cause finds the cause.
+func (b *bodyContext) Value(key any) any {
+	defer b.Err()
+	return b.Context.Value(key)
+}
+
+// start returns a leadership if there is still time for a body.
+func (c *candidacy) start(ctx context.Context) (*bodyContext, *Leadership) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ended != nil || c.deadline-now() <= c.stopTime() {
+		return nil, nil
+	}
+	bodyCtx, cancel := context.WithCancelCause(ctx)
+	c.running = &Leadership{Token: c.token, deadline: c.deadline, cancel: cancel}
+	c.stopTimer = time.AfterFunc(c.deadline-now()-c.stopTime(), func() { cancel(ErrExpiring) })
+	c.armKillTimer()
+	return &bodyContext{Context: bodyCtx}, c.running
+}
+
+// runBody also returns why the body was told to stop, if it was.
+func (c *candidacy) runBody(ctx *bodyContext, l *Leadership, body Body) (cause, err error) {
+	defer func() {
+		l.remainingInternal() // Cancels ctx if the body returned after its deadline.
+		cause = context.Cause(ctx.Context)
+		l.revoke(ErrLost)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.running = nil
+		c.stopTimer.Stop()
+		if c.killTimer != nil {
+			c.killTimer.set(0)
+		}
+	}()
+	return nil, body(ctx, l)
+}
+
+// armKillTimer fires a little early, so that the process is dead by the deadline.
+func (c *candidacy) armKillTimer() {
+	if c.killTimer != nil {
+		c.killTimer.set(c.deadline - c.stopTime()/10)
+	}
+}
+
+// extend applies the response to a request that was sent at the given time. A late response never
+// shortens the lease.
+func (c *candidacy) extend(granted lease, sent time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if granted.Token == 0 || granted.Token != c.token {
+		return
+	}
+	if granted.Resume != "" {
+		c.resumeKey = granted.Resume
+	}
+	c.deadline = max(c.deadline, sent+time.Duration(granted.ValidMS)*time.Millisecond)
+	if c.running != nil && c.running.extend(c.deadline) {
+		c.stopTimer.Reset(c.deadline - now() - c.stopTime())
+		c.armKillTimer()
+	}
+	notify(c.changed)
+}
+
+// end tells the body to stop. If the tenure is lost, Check also fails at once.
+func (c *candidacy) end(cause error, lost bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ended == nil || isPermanent(cause) {
+		c.ended = cause
+	}
+	if c.running != nil && lost {
+		c.running.revoke(cause)
+	} else if c.running != nil {
+		c.running.cancel(cause)
+	}
+	notify(c.changed)
+}
+
+// awaitResume gives a tenure that is moving time to arrive: only the port that holds it can release it.
+func (c *candidacy) awaitResume() {
+	for timeout := time.After(c.requestTimeout()); ; {
+		c.mu.Lock()
+		moving := !c.connected && c.resumeKey != "" && (c.ended == nil || c.ended == ErrHandOver)
+		c.mu.Unlock()
+		if !moving {
+			return
+		}
+		select {
+		case <-c.changed:
+		case <-timeout:
+			return
+		}
+	}
+}
+
+// release tells the port that no body runs. If that fails, the lease expires.
+func (c *candidacy) release(ctx context.Context, result error) {
+	c.mu.Lock()
+	reg := c.reg
+	token := c.token
+	connected := c.connected
+	c.mu.Unlock()
+	defer reg.close()
+	query := url.Values{}
+	if token != 0 {
+		query.Set("token", strconv.FormatUint(token, 10))
+	} else if !connected {
+		return
+	}
+	if token != 0 && c.reportsRun(reg) {
+		query.Set("result", "ok")
+		if result != nil {
+			query.Set("result", "failed")
+			query.Set("error", fmt.Sprintf("%.200s", result))
+		}
+	}
+	if _, err := reg.call(ctx, c.requestTimeout(), http.MethodDelete, c.path+reg.pinned(query), new(struct{})); err != nil {
+		if token != 0 && connected {
+			c.log.Warn("tenure: the release failed; the lease will expire instead", "token", token, "error", err)
+		}
+		return
+	}
+	// The port ends the stream once its store has the release. Until then, a new attempt would fail.
+	select {
+	case <-reg.ended:
+	case <-time.After(c.requestTimeout()):
+	}
+}
+
+func notify(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
