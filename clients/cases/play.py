@@ -104,9 +104,12 @@ def main() -> int:
         importlib.import_module(module.stem)
     given = arguments()
     languages = [each for each in LANGUAGES if each.name in (given.languages or [each.name])]
-    for worker in dict.fromkeys(language.worker[0] for language in languages):
-        if not os.access(worker, os.X_OK) or subprocess.call([worker, "--build"]):
-            sys.exit(f"`{worker} --build` has failed, so no case was played")
+    cases = [case for case in CASES if case.number in (given.case or [case.number])]
+    programs = [language.worker[0] for language in languages]
+    programs += [each.replica for each in languages if any(c.only == each.name for c in cases)]
+    for program in dict.fromkeys(programs):
+        if not os.access(program, os.X_OK) or subprocess.call([program, "--build"]):
+            sys.exit(f"`{program} --build` failed, so no case was run")
 
     # A port gives a part of its descriptors to connections, and case 14 needs hundreds.
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -114,13 +117,13 @@ def main() -> int:
     for number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
         signal.signal(number, lambda *_: interrupted.set())
 
-    cases = [case for case in CASES if case.number in (given.case or [case.number])]
     counts: Counter[str] = Counter()
     with ThreadPoolExecutor(given.jobs) as pool:
         plays = [
             pool.submit(play, case, language, given.program, given.full)
             for case in cases
             for language in languages
+            if case.only in (None, language.name)
         ]
         for done in as_completed(plays):
             if interrupted.is_set():

@@ -6,6 +6,7 @@ import contextlib
 import http.client
 import json
 import os
+import shutil
 import socket
 import ssl
 import sys
@@ -42,19 +43,27 @@ class Language:
     """It must have `--kill`."""
     thread_per_body: bool = False
 
+    @property
+    def replica(self) -> str:
+        return str(Path(self.worker[0]).with_name("replica"))
+
 
 @dataclass(frozen=True)
 class Case:
     number: int
     name: str
     play: Callable[[Stage], None]
+    only: str | None
+    """The one language that the case is for, if it tests a plug-in."""
 
 
 CASES: list[Case] = []
 
 
-def case(number: int, name: str) -> Callable[[Callable[[Stage], None]], None]:
-    return lambda play: CASES.append(Case(number, name, play))
+def case(
+    number: int, name: str, only: str | None = None
+) -> Callable[[Callable[[Stage], None]], None]:
+    return lambda play: CASES.append(Case(number, name, play, only))
 
 
 class Port:
@@ -190,10 +199,36 @@ class Stage:
     def node(self) -> Port:
         return self.nodes(1)[0]
 
-    def proxy(self, target: Port) -> Port:
+    def forward(self, target: int) -> Port:
         number = self.reserve()
-        words = (sys.executable, str(HERE / "proxy.py"), str(number), str(target.number))
-        return Port(number, lambda: self.run("proxy", *words)).start().ready()
+        words = (sys.executable, str(HERE / "proxy.py"), str(number), str(target))
+        return Port(number, lambda: self.run("proxy", *words)).start()
+
+    def proxy(self, target: Port) -> Port:
+        return self.forward(target.number).ready()
+
+    def haproxy(self, nodes: Sequence[Port], mode: str, *rules: str) -> Port:
+        """One address that spreads requests (mode http) or connections (mode tcp) round robin."""
+        program = shutil.which("haproxy", path=f"{os.environ['PATH']}:/usr/sbin")
+        expect(program, "haproxy is not installed")
+        number = self.reserve()
+        lines = [
+            "global\nnbthread 1\nmaxconn 200",
+            f"listen tenure\nbind 127.0.0.1:{number}\nmode {mode}\nbalance roundrobin",
+            "timeout connect 1s\ntimeout client 50s\ntimeout server 50s\noption redispatch 1",
+            *rules,
+            *(f"server s{i} 127.0.0.1:{node.number} check" for i, node in enumerate(nodes)),
+        ]
+        config = self.home / "haproxy.cfg"
+        config.write_text("\n".join(lines) + "\n")
+        words = (str(program), "-db", "-f", str(config))
+        return Port(number, lambda: self.run("haproxy", *words)).start().ready()
+
+    def replica(self, plugin: str, urls: str) -> Process:
+        words = (self.language.replica, plugin)
+        env = {**self._env, "TENURE_HTTP": urls}
+        self.processes.append(Process(self._unique("replica"), words, env, self.home))
+        return self.processes[-1]
 
     def worker(
         self,

@@ -28,9 +28,18 @@ record Application(String election, String id, Options options, boolean once, St
     }
 
     /** Names only what the port lists: it refuses a parameter that it does not know. */
-    Port.Request put(List<?> can, String key) {
+    Port.Request put(List<?> can, String key, long storeTimeoutMillis) {
         var query = new TreeMap<>(options.parameters());
         query.put("checks", "true");
+        if (can.contains("grant")) {
+            query.put("grant", "true");
+        }
+        if (can.contains("timeout_ms")) {
+            query.put("timeout_ms", Long.toString(storeTimeoutMillis));
+        }
+        if (can.contains("result") && once && options.reportsResult()) {
+            query.put("run", "true");
+        }
         if (can.contains("hang_ms")) {
             query.put("hang_ms", Long.toString(Math.max(ttl(), Long.parseLong(query.get("hang_ms")))));
         } else {
@@ -54,13 +63,21 @@ record Application(String election, String id, Options options, boolean once, St
         return new Port.Request("PUT", List.of("elections", election, "candidates", id), query);
     }
 
-    Port.Request check() {
-        return new Port.Request("POST", List.of("elections", election, "candidates", id, "check"), Map.of());
+    /** With {@code portId}, any other port rejects the request. Older ports have no id. */
+    Port.Request check(String portId) {
+        Map<String, String> query = portId.isEmpty() ? Map.of() : Map.of("port", portId);
+        return new Port.Request("POST", List.of("elections", election, "candidates", id, "check"), query);
     }
 
-    /** A candidate that only waits has no token. */
-    Port.Request delete(Long token) {
-        Map<String, String> query = token == null ? Map.of() : Map.of("token", Long.toUnsignedString(token));
+    /** A waiting candidate has no token, and a run that is not reported has no result. */
+    Port.Request delete(String portId, Long token, RunResult result) {
+        var query = new TreeMap<>(check(portId).query());
+        if (token != null) {
+            query.put("token", Long.toUnsignedString(token));
+        }
+        if (token != null && result != null) {
+            query.putAll(result.parameters());
+        }
         return new Port.Request("DELETE", List.of("elections", election, "candidates", id), query);
     }
 

@@ -72,7 +72,7 @@ public final class Campaign implements AutoCloseable {
     /**
      * Runs the body once if nobody else leads.
      *
-     * @throws TenureException also if no port has answered for one lease: unknown is not {@link Outcome#SKIPPED}
+     * @throws TenureException also if no port can serve the request: unknown is not {@link Outcome#SKIPPED}
      */
     public <E extends Exception> Outcome tryLead(Body<E> body) throws E, InterruptedException {
         return Campaign.<E>await(begin(body, true, null));
@@ -112,7 +112,13 @@ public final class Campaign implements AutoCloseable {
                 throw new IllegalStateException(
                         "this campaign for " + election + " has a body already: make another campaign");
             }
-            contest = new Contest(ports, new Application(election, id, options, once, slot), body);
+            var next = new Contest(ports, new Application(election, id, options, once, slot), body);
+            Runnable stop = this::close;
+            if (!ports.onClose(stop)) {
+                return null;
+            }
+            next.end().whenComplete((outcome, error) -> ports.forget(stop));
+            contest = next;
             contest.start();
             return contest;
         }

@@ -12,9 +12,10 @@ import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.function.Supplier;
+import javax.net.ssl.SSLContext;
 
-/** The ports of one cluster. Share it: its campaigns share threads and connections. It needs no closing. */
-public final class Client {
+/** The ports of one cluster. Share it: its campaigns share threads and connections. */
+public final class Client implements AutoCloseable {
     private static final long QUESTION_MILLIS = 5_000;
 
     private final Ports ports;
@@ -59,6 +60,19 @@ public final class Client {
     /** Follows who leads, beginning with how the election stands. */
     public Observer observe(String election) {
         return new Observer(ports, named("election", election));
+    }
+
+    /**
+     * Closes all campaigns and observers of this client, and waits for their bodies. Later campaigns end at once with
+     * {@link Outcome#STOPPED}. A client that is not closed keeps no JVM alive.
+     */
+    @Override
+    public void close() {
+        ports.close();
+    }
+
+    boolean isClosed() {
+        return ports.isClosed();
     }
 
     private static void ask(Port.Request question, Ports.Search search, boolean heard, CompletableFuture<View> view) {
@@ -115,6 +129,7 @@ public final class Client {
         private Path ca;
         private Path certificate;
         private Path key;
+        private SSLContext sslContext;
 
         Builder(Map<String, String> variables) {
             urls = variables.getOrDefault("TENURE_HTTP", "");
@@ -162,6 +177,12 @@ public final class Client {
             return this;
         }
 
+        /** The TLS setup, for example from a key store or an SSL bundle of Spring. It replaces the PEM files. */
+        public Builder sslContext(SSLContext context) {
+            sslContext = Objects.requireNonNull(context, "context");
+            return this;
+        }
+
         /**
          * Reads the files, and connects to nothing yet.
          *
@@ -194,7 +215,10 @@ public final class Client {
                     .version(HttpClient.Version.HTTP_1_1)
                     .proxy(HttpClient.Builder.NO_PROXY)
                     .executor(Loop.pool("tenure-http", 2))
-                    .sslContext(Tls.context(ca, certificate, key == null ? certificate : key))
+                    .sslContext(
+                            sslContext != null
+                                    ? sslContext
+                                    : Tls.context(ca, certificate, key == null ? certificate : key))
                     .build();
             return new Client(
                     bases.stream()

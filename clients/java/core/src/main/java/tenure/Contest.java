@@ -11,6 +11,9 @@ import java.util.concurrent.Future;
  * every event changes what is known and ends in {@link #decide}.
  */
 final class Contest implements Link.Listener {
+    /** A single attempt tries this often at least, since one address may stand for several ports. */
+    private static final int MIN_TRIES = 3;
+
     /** The tenure that this candidate has heard of. */
     private static final class Grant {
         final long token;
@@ -23,6 +26,8 @@ final class Contest implements Link.Listener {
         boolean ending;
         /** No check counts any more. */
         boolean lost;
+        /** When to give up if ports accept the key, but no check succeeds and no body runs. */
+        Deadline idleUntil;
 
         Grant(long token) {
             this.token = token;
@@ -45,6 +50,13 @@ final class Contest implements Link.Listener {
     /** A slot may be recorded for this candidate although its body has not run. */
     private boolean inDoubt;
 
+    /** An earlier request failed, and its port may not have withdrawn it yet. */
+    private boolean mayBeRegistered;
+
+    private Deadline nextMove = Deadline.past();
+    private Deadline nextWarning = Deadline.past();
+    private Deadline holdOff = Deadline.past();
+    private RunResult result;
     private int unsupported;
     private String lastRefusal = "";
     /** Set once the contest is to end. */
@@ -61,7 +73,7 @@ final class Contest implements Link.Listener {
     void start() {
         Loop.run(() -> {
             search = application.once() ? ports.fromLastGood() : ports.fromFirst();
-            giveUp = Deadline.in(application.patience() + application.ttl());
+            giveUp = Deadline.in(application.patience() + Math.min(application.ttl(), Link.RETRY_STORE_TIMEOUT));
             decide();
         });
     }
@@ -111,7 +123,8 @@ final class Contest implements Link.Listener {
         // Also while a body stops, so that a slow one keeps others out.
         if (link == null && (grant == null || resumable)) {
             link = new Link(search.port(), application, this);
-            link.open(search.pause(), resumable ? grant.key : null, resumable && grant.deadline.left() > 0);
+            long delay = Math.max(search.pause(), holdOff.left());
+            link.open(delay, resumable ? grant.key : null, resumable && grant.deadline.left() > 0, !search.triedAll());
         }
         if (running == null && !leaves && held && grant.deadline.left() > stopTime()) {
             runBody();
@@ -155,6 +168,12 @@ final class Contest implements Link.Listener {
 
     private void returned(boolean began, boolean finished, Throwable thrown) {
         grant.ending |= running.handsOver();
+        if (began && application.once()) {
+            result = running.reported();
+            if (result == null && application.options().reportsResult()) {
+                result = finished || thrown != null ? RunResult.of(thrown) : new RunResult("it was told to stop");
+            }
+        }
         running = null;
         thread = null;
         if (finished || thrown instanceof Error) {
@@ -180,11 +199,11 @@ final class Contest implements Link.Listener {
         release(last, () -> release(holder, this::released));
     }
 
-    private static void release(Link link, Runnable then) {
+    private void release(Link link, Runnable then) {
         if (link == null) {
             then.run();
         } else {
-            link.release(then);
+            link.release(result, then);
         }
     }
 
@@ -217,6 +236,24 @@ final class Contest implements Link.Listener {
             lose();
         }
         decide();
+    }
+
+    @Override
+    public void granted(long token, Json line, Deadline until) {
+        elected(token);
+        if (grant != null && grant.token == token && !grant.lost) {
+            extend(line, until);
+            decide();
+        }
+    }
+
+    private void extend(Json response, Deadline until) {
+        lastRefusal = "";
+        grant.idleUntil = null;
+        believeUntil(grant.deadline.orLater(until));
+        if (!response.text("resume").isEmpty()) {
+            grant.key = response.text("resume");
+        }
     }
 
     @Override
@@ -261,11 +298,12 @@ final class Contest implements Link.Listener {
         } else if (present != token) {
             lose();
         } else {
-            lastRefusal = "";
-            believeUntil(grant.deadline.orLater(until));
-            if (!answer.text("resume").isEmpty()) {
-                grant.key = answer.text("resume");
-            }
+            extend(answer, until);
+        }
+        // The port responds, but probably has no quorum. Move while there is time, once per lease.
+        if (grant.key != null && grant.deadline.left() < link.ttl() / 2 && nextMove.left() == 0) {
+            nextMove = Deadline.in(link.ttl());
+            link.fail(TenureException.unreachable(search.port(), "it has not renewed the lease for half its length"));
         }
         decide();
     }
@@ -280,24 +318,46 @@ final class Contest implements Link.Listener {
     @Override
     public void broke(TenureException why) {
         boolean applied = link.hasApplied();
+        boolean accepted = link.wasAccepted();
         link = null;
+        if (accepted && nextWarning.left() == 0) {
+            nextWarning = Deadline.in(application.ttl());
+            Loop.log(Level.WARNING, application + " leaves its port: " + why.getMessage(), null);
+        }
         if (grant != null && grant.key != null) {
             cannotResume(why);
+            if (accepted) {
+                giveUpIfIdle(why);
+            }
         } else if (grant != null) {
             grant.ending = true;
         } else if (application.once()) {
-            inDoubt |= applied && (why.status() == 0 || why.status() >= 500);
+            boolean failed = applied && (why.status() == 0 || why.status() >= 500);
+            mayBeRegistered |= failed;
+            inDoubt |= failed && !why.is("no_quorum"); // That response never follows a recorded slot.
             attemptFailed(why);
         } else if (!isPassing(why)) {
             conclude(Outcome.STOPPED, why);
         } else if (isAboutId(why) && !why.is(lastRefusal)) {
             lastRefusal = why.code();
-            String hint =
-                    why.is("duplicate") ? ". After a lost port or a restart, that ends with the former lease" : "";
-            Loop.log(Level.WARNING, application + " keeps trying: " + why.getMessage() + hint, null);
+            Loop.log(Level.WARNING, application + " keeps trying: " + why.getMessage(), null);
         }
         search.failed(why);
         decide();
+    }
+
+    /** Each resume renews the lease, which would keep others out although no body can run here. */
+    private void giveUpIfIdle(TenureException why) {
+        if (running != null || grant.deadline.left() > 0) {
+            grant.idleUntil = null;
+        } else if (grant.idleUntil == null) {
+            grant.idleUntil = Deadline.in(application.ttl());
+        } else if (grant.idleUntil.left() == 0) {
+            String text = application + " gives up its leadership, because no check succeeds: " + why.getMessage();
+            Loop.log(Level.WARNING, text, null);
+            holdOff = Deadline.in(application.ttl());
+            lose();
+        }
     }
 
     private void cannotResume(TenureException why) {
@@ -315,6 +375,13 @@ final class Contest implements Link.Listener {
         if (outcome != null) {
             return;
         }
+        boolean exhausted = giveUp.left() == 0 && search.failures() + 1 >= Math.max(ports.size(), MIN_TRIES);
+        if (why.is("duplicate") && mayBeRegistered) {
+            inDoubt |= exhausted;
+            if (!exhausted) {
+                return; // Probably this attempt's earlier request, which its port is about to withdraw.
+            }
+        }
         if (why.is("not_elected") || why.is("slot_taken") || isAboutId(why)) {
             // The obstacle may be this candidate's own earlier request, and then nobody does the work.
             String doubt = "the body of " + application + " has not run, and perhaps no other has: an earlier request"
@@ -322,7 +389,7 @@ final class Contest implements Link.Listener {
             conclude(Outcome.SKIPPED, inDoubt ? TenureException.lasting("unknown_outcome", doubt) : null);
         } else if (!why.retryable() || why.is("unsupported") && ++unsupported >= ports.size()) {
             conclude(Outcome.STOPPED, why);
-        } else if (giveUp.left() == 0 && search.triedAll()) {
+        } else if (exhausted) {
             conclude(Outcome.STOPPED, Ports.noAnswer(why));
         }
     }

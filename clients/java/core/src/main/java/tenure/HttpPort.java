@@ -19,6 +19,7 @@ import java.util.concurrent.Flow;
 import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.ThreadPoolExecutor;
+import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
 
@@ -67,6 +68,13 @@ final class HttpPort implements Port {
             Loop.run(() -> exchange.cancelsOnClose(sent));
         });
         return exchange;
+    }
+
+    @Override
+    public void close() {
+        // Not shutdown(): a body that has closed its own client still has to release.
+        lanes.setKeepAliveTime(1, TimeUnit.MILLISECONDS);
+        viewLanes.setKeepAliveTime(1, TimeUnit.MILLISECONDS);
     }
 
     private HttpRequest build(Request request) {

@@ -11,6 +11,7 @@ public final class Leadership {
     private Thread thread;
     private boolean stopped;
     private boolean handsOver;
+    private volatile RunResult reported;
 
     Leadership(long token, Deadline deadline, long stopMillis) {
         this.token = token;
@@ -52,6 +53,20 @@ public final class Leadership {
             handsOver = true;
             stop();
         }
+    }
+
+    /**
+     * Sets the result that {@code tenure jobs} shows for a single attempt, in place of the body's. This is for a body
+     * that only guards work on another thread.
+     *
+     * @param error why the work failed, or null if it succeeded
+     */
+    public void reportResult(Throwable error) {
+        reported = RunResult.of(error);
+    }
+
+    RunResult reported() {
+        return reported;
     }
 
     @Override

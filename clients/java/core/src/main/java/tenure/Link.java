@@ -1,7 +1,11 @@
 package tenure;
 
+import java.lang.System.Logger.Level;
 import java.util.List;
 import java.util.concurrent.Future;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.function.BiConsumer;
+import java.util.function.Consumer;
 
 /** One {@code PUT} at one port, with its checks and its {@code DELETE}. Lives on the {@link Loop}. */
 final class Link {
@@ -12,6 +16,10 @@ final class Link {
     /** Time for a request on which no lease depends. */
     private static final long UNHURRIED = 2_000;
 
+    /** How long a port may wait for its store: briefly while other addresses are untried. */
+    private static final long FIRST_STORE_TIMEOUT = 1_500;
+
+    static final long RETRY_STORE_TIMEOUT = 5_000;
     private static final long LONGEST_LEASE = 86_400_000;
 
     /** What a link tells its contest. */
@@ -19,6 +27,9 @@ final class Link {
         void contends();
 
         void elected(long token);
+
+        /** The first line has a token and a validity. */
+        void granted(long token, Json line, Deadline until);
 
         void handOver(long token);
 
@@ -39,6 +50,9 @@ final class Link {
     private Port.Stream stream;
     private Future<?> watch = Loop.NEVER;
     private Future<?> nextCheck = Loop.NEVER;
+    private List<?> capabilities = List.of();
+    private String portId = "";
+    private Deadline putSent;
     private long ttl;
     private long hang;
     private Long token;
@@ -56,18 +70,45 @@ final class Link {
         this.ttl = application.ttl();
     }
 
-    /** Contends, or goes on with the tenure of {@code key}. In a hurry it leaves time for the other ports. */
-    void open(long pause, String key, boolean hurry) {
-        long millis = hurry ? ttl / 4 : Math.max(ttl / 4, UNHURRIED);
+    /** Contends, or resumes the tenure of {@code key}. If that is urgent, it leaves time for the other ports. */
+    void open(long delay, String key, boolean urgent, boolean firstPass) {
+        long limit = firstPass ? FIRST_STORE_TIMEOUT : RETRY_STORE_TIMEOUT;
+        long storeTimeout = urgent ? Math.min(limit, firstPass ? ttl / 5 : ttl / 2) : limit;
+        long firstLine = storeTimeout + (urgent ? 500 : FIRST_LINE + application.patience());
+        Consumer<List<?>> put = can -> put(can, key, storeTimeout, firstLine);
+        long millis = urgent ? Math.min(ttl / 4, UNHURRIED) : UNHURRIED;
         watch = Loop.after(
-                pause,
-                () -> port.ask(Port.Request.get(), millis, about -> put(about.list("can"), key, hurry), why -> {
+                delay,
+                () -> port.ask(Port.Request.get(), millis, about -> put.accept(about.list("can")), why -> {
                     if (why.status() == 404) {
-                        put(List.of(), key, hurry); // Ports of 0.1.0 have no such page.
+                        put.accept(List.of()); // The first release has no such page.
                     } else {
                         fail(why);
                     }
                 }));
+    }
+
+    /**
+     * Sends a request, and repeats it while a load balancer routes it to the wrong port. The callback also gets the
+     * time just before the last try was sent.
+     */
+    private void call(
+            Port.Request request,
+            Deadline timeout,
+            int tries,
+            BiConsumer<Json, Deadline> onResponse,
+            Consumer<TenureException> onFailure) {
+        Deadline sent = Deadline.in(0);
+        port.ask(request, timeout.left(), response -> onResponse.accept(response, sent), why -> {
+            if (!why.is("wrong_port") || timeout.left() == 0) {
+                onFailure.accept(why);
+                return;
+            }
+            // Jitter keeps several clients from moving in step with a round robin.
+            long delay = tries < 3 ? 0 : ThreadLocalRandom.current().nextLong(20);
+            Consumer<TenureException> keepCause = last -> onFailure.accept(timeout.left() == 0 ? why : last);
+            Loop.after(delay, () -> call(request, timeout, tries + 1, onResponse, keepCause));
+        });
     }
 
     long ttl() {
@@ -78,12 +119,16 @@ final class Link {
         return !closed && token != null && token == wanted;
     }
 
+    boolean wasAccepted() {
+        return contends;
+    }
+
     /** Whether the store may have heard of this candidate. */
     boolean hasApplied() {
         return stream != null;
     }
 
-    private void put(List<?> can, String key, boolean hurry) {
+    private void put(List<?> can, String key, long storeTimeout, long firstLineTimeout) {
         if (closed) {
             return;
         }
@@ -92,8 +137,10 @@ final class Link {
             fail(TenureException.passing("unsupported", what + ". Upgrade Tenure there"));
             return;
         }
-        stream = port.open(application.put(can, key), this::read, this::fail);
-        expectLine(hurry ? ttl / 4 : FIRST_LINE + application.patience());
+        capabilities = can;
+        putSent = Deadline.in(0);
+        stream = port.open(application.put(can, key, storeTimeout), this::read, this::fail);
+        expectLine(firstLineTimeout);
     }
 
     private void expectLine(long millis) {
@@ -117,8 +164,13 @@ final class Link {
                 contends = true;
                 ttl = length(event, "ttl_ms", ttl);
                 hang = length(event, "hang_ms", ttl);
+                portId = event.text("port");
                 checkIn(hang / 4);
                 listener.contends();
+                if (named != null && capabilities.contains("grant")) {
+                    token = named;
+                    listener.granted(named, event, putSent.plus(length(event, "valid_ms", 0)));
+                }
             }
             case "elected", "renewed" -> {
                 // A line promises no time: it may have waited in a buffer.
@@ -159,9 +211,9 @@ final class Link {
     private void check() {
         checking = true;
         Long asked = token;
-        // Counted from before the question, so that no delay makes the body believe too long.
-        Deadline sent = Deadline.in(0);
-        port.ask(application.check(), ttl / 4, answer -> checked(asked, sent, answer), this::unchecked);
+        // The validity counts from before the request, so that no delay extends it.
+        Deadline timeout = Deadline.in(Math.min(ttl / 4, FIRST_LINE));
+        call(application.check(portId), timeout, 1, (answer, sent) -> checked(asked, sent, answer), this::unchecked);
     }
 
     private void checked(Long asked, Deadline sent, Json answer) {
@@ -193,7 +245,7 @@ final class Link {
         }
     }
 
-    private void fail(TenureException why) {
+    void fail(TenureException why) {
         if (closed) {
             return;
         }
@@ -215,7 +267,7 @@ final class Link {
     }
 
     /** Says that no body runs. If that does not get through, the lease runs out. */
-    void release(Runnable then) {
+    void release(RunResult result, Runnable then) {
         leaving = true;
         watch.cancel(false);
         nextCheck.cancel(false);
@@ -230,14 +282,23 @@ final class Link {
             return;
         }
         Long named = token;
-        port.ask(application.delete(named), UNHURRIED, done -> awaitEnd(end), why -> {
+        delete(capabilities.contains("result") ? result : null, end, why -> {
             // It was elected meanwhile. Only its own lines count: another process may have the same id.
             if (why.is("token_changed") && !closed && token != null && !token.equals(named)) {
-                port.ask(application.delete(token), UNHURRIED, done -> awaitEnd(end), again -> end.run());
-            } else {
-                end.run();
+                delete(null, end, again -> end.run());
+                return;
             }
+            if (named != null && !closed) {
+                String text = application + " could not release; the lease will expire: " + why.getMessage();
+                Loop.log(Level.WARNING, text, null);
+            }
+            end.run();
         });
+    }
+
+    private void delete(RunResult result, Runnable end, Consumer<TenureException> onFailure) {
+        var request = application.delete(portId, token, result);
+        call(request, Deadline.in(UNHURRIED), 1, (response, sent) -> awaitEnd(end), onFailure);
     }
 
     /** The port ends its answer when the store knows: whoever tries after that finds the election free. */

@@ -15,6 +15,8 @@ public final class Observer implements AutoCloseable {
 
     private final ArrayDeque<View> unread = new ArrayDeque<>();
     private final Port.Request request;
+    private final Ports ports;
+    private final Runnable stop = this::close;
     // Guarded by unread.
     private boolean closed;
     private TenureException refusal;
@@ -26,10 +28,14 @@ public final class Observer implements AutoCloseable {
 
     Observer(Ports ports, String election) {
         request = Port.Request.get("elections", election, "events");
+        this.ports = ports;
         Loop.run(() -> {
             search = ports.fromFirst();
             connect();
         });
+        if (!ports.onClose(stop)) {
+            close();
+        }
     }
 
     /**
@@ -57,6 +63,7 @@ public final class Observer implements AutoCloseable {
             closed = true;
             unread.notifyAll();
         }
+        ports.forget(stop);
         Loop.run(this::disconnect);
     }
 

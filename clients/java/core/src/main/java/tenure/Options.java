@@ -9,15 +9,17 @@ import java.util.Objects;
 public final class Options {
     private static final Duration LONGEST = Duration.ofDays(1);
     private static final Options DEFAULTS =
-            new Options(null, true, Map.of("ttl_ms", "5000", "hang_ms", "30000", "wait_ms", "0"));
+            new Options(null, true, true, Map.of("ttl_ms", "5000", "hang_ms", "30000", "wait_ms", "0"));
 
     private final String id;
     private final boolean endsWithProcess;
+    private final boolean reportsResult;
     private final Map<String, String> parameters;
 
-    private Options(String id, boolean endsWithProcess, Map<String, String> parameters) {
+    private Options(String id, boolean endsWithProcess, boolean reportsResult, Map<String, String> parameters) {
         this.id = id;
         this.endsWithProcess = endsWithProcess;
+        this.reportsResult = reportsResult;
         this.parameters = parameters;
     }
 
@@ -28,12 +30,17 @@ public final class Options {
 
     /** The name of this candidate. No two candidates of an election may have the same. */
     public Options id(String name) {
-        return new Options(Objects.requireNonNull(name, "id"), endsWithProcess, parameters);
+        return new Options(Objects.requireNonNull(name, "id"), endsWithProcess, reportsResult, parameters);
     }
 
     /** The lease. The body is told to stop when a fifth of it is left. */
     public Options ttl(Duration lease) {
         return with("ttl_ms", millis("ttl", lease, 10));
+    }
+
+    /** The lease that these options ask for. */
+    public Duration ttl() {
+        return Duration.ofMillis(Long.parseLong(parameters.get("ttl_ms")));
     }
 
     /** For how long this process may stand still and keep its token, if the port is on the same machine. */
@@ -66,13 +73,25 @@ public final class Options {
      * body starts processes that could outlive this one: then the successor waits for the lease.
      */
     public Options endsWithProcess(boolean ends) {
-        return new Options(id, ends, parameters);
+        return new Options(id, ends, reportsResult, parameters);
+    }
+
+    /**
+     * Whether {@link Campaign#tryLead} and {@link Campaign#oncePer} appear in {@code tenure jobs} with the body's
+     * result, which is the default. Turn it off for a plain lock.
+     */
+    public Options reportsResult(boolean reports) {
+        return new Options(id, endsWithProcess, reports, parameters);
+    }
+
+    boolean reportsResult() {
+        return reportsResult;
     }
 
     private Options with(String name, Object value) {
         var changed = new HashMap<>(parameters);
         changed.put(name, value.toString());
-        return new Options(id, endsWithProcess, Map.copyOf(changed));
+        return new Options(id, endsWithProcess, reportsResult, Map.copyOf(changed));
     }
 
     private static long millis(String what, Duration length, long least) {

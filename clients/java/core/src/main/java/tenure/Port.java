@@ -23,4 +23,7 @@ interface Port {
 
     /** Gives each whole line, and then why no more come. */
     Stream open(Request request, Consumer<String> line, Consumer<TenureException> end);
+
+    /** Lets this port's threads end as soon as they are idle. Thread-safe. */
+    default void close() {}
 }

@@ -1,17 +1,45 @@
 package tenure;
 
 import java.lang.System.Logger.Level;
+import java.util.HashSet;
 import java.util.List;
+import java.util.Set;
 import java.util.concurrent.ThreadLocalRandom;
 
 /** The ports of one client, and whether any answers. Used on the {@link Loop}. */
 final class Ports {
     private final List<Port> all;
+    private final Set<Runnable> active = new HashSet<>();
+    private boolean closed;
     private int lastGood;
     private boolean silent;
 
     Ports(List<Port> all) {
         this.all = List.copyOf(all);
+    }
+
+    /** Registers what {@link #close} must stop. Returns false if this is closed already. Thread-safe. */
+    synchronized boolean onClose(Runnable stop) {
+        return !closed && active.add(stop);
+    }
+
+    synchronized void forget(Runnable stop) {
+        active.remove(stop);
+    }
+
+    synchronized boolean isClosed() {
+        return closed;
+    }
+
+    /** Blocks, so it is not called on the loop. */
+    void close() {
+        List<Runnable> stops;
+        synchronized (this) {
+            closed = true;
+            stops = List.copyOf(active);
+        }
+        stops.forEach(Runnable::run);
+        all.forEach(Port::close);
     }
 
     int size() {
@@ -46,6 +74,10 @@ final class Ports {
         long pause() {
             boolean roundIsOver = failures > 0 && failures % all.size() == 0;
             return roundIsOver ? ThreadLocalRandom.current().nextLong(100, 400) : 0;
+        }
+
+        int failures() {
+            return failures;
         }
 
         boolean triedAll() {

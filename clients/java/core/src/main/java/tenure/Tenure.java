@@ -18,7 +18,7 @@ public final class Tenure {
 
     /** The one client of this process that the variables {@code TENURE_HTTP*} describe. */
     public static synchronized Client client() {
-        if (shared == null) {
+        if (shared == null || shared.isClosed()) {
             shared = Client.builder().build();
         }
         return shared;

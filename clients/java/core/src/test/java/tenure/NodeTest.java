@@ -92,7 +92,7 @@ class NodeTest extends CampaignCases {
                     relay.url(),
                     HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build(),
                     () -> null);
-            var check = new Application(election, "a", Node.LONG, false, null).check();
+            var check = new Application(election, "a", Node.LONG, false, null).check("");
             Loop.run(() -> {
                 for (int n = 0; n < 8; n++) {
                     port.ask(
@@ -160,10 +160,40 @@ class NodeTest extends CampaignCases {
     void aSlotWhoseAnswerWasLostIsNotCalledSkipped() throws Exception {
         try (var relay = new Relay(node);
                 var campaign = relay.client().campaign(election, Node.LONG)) {
-            relay.lose("\"elected\"");
+            relay.lose("\"contends\"");
             var doubt = assertThrows(TenureException.class, () -> campaign.oncePer("1", it -> fail()));
             assertEquals("unknown_outcome", doubt.code());
         }
+    }
+
+    @Test
+    void singleAttemptsReportTheirResult() throws Exception {
+        client.campaign(election, Node.LONG.reportsResult(false)).tryLead(leadership -> {});
+        assertEquals("", node.lastResult(election));
+        client.campaign(election, Node.LONG).tryLead(leadership -> {});
+        assertEquals("succeeded", node.lastResult(election));
+        Body<IOException> failing = leadership -> {
+            throw new IOException("no database");
+        };
+        assertThrows(
+                IOException.class, () -> client.campaign(election, Node.LONG).oncePer("1", failing));
+        assertEquals("failed", node.lastResult(election));
+    }
+
+    @Test
+    void closingAClientEndsItsCampaignsAndObservers() throws Exception {
+        Client closing = node.client();
+        Observer observer = closing.observe(election);
+        var end = closing.campaign(election, Node.LONG).start(leadership -> {
+            events.add("leads");
+            Thread.sleep(Long.MAX_VALUE);
+        });
+        events.expect("leads");
+        closing.close();
+        assertEquals(View.VACANT, client.view(election));
+        assertEquals(Outcome.STOPPED, end.get());
+        assertEquals(Optional.empty(), observer.next());
+        assertEquals(Outcome.STOPPED, closing.campaign(election).lead(leadership -> fail()));
     }
 
     @Test

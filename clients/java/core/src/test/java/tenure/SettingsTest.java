@@ -75,13 +75,14 @@ class SettingsTest {
         var application = new Application("e", "a", Options.defaults(), false, null);
         assertEquals(
                 Set.of("checks", "ttl_ms"),
-                application.put(List.of(), null).query().keySet());
+                application.put(List.of(), null, 1).query().keySet());
     }
 
     @Test
     void aTenureThatGoesOnTakesNoSlotAgain() {
         var application = new Application("e", "a", Options.defaults(), true, "slot");
-        var query = application.put(List.of("slot", "wait_ms", "resume"), "key").query();
+        var query =
+                application.put(List.of("slot", "wait_ms", "resume"), "key", 1).query();
         assertEquals(Set.of("checks", "ttl_ms", "resume"), query.keySet());
     }
 }

@@ -108,6 +108,16 @@ class TlsTest {
     }
 
     @Test
+    void sslContextReplacesThePemFiles() throws InterruptedException {
+        var context = Tls.context(home.resolve("tls.crt"), home.resolve("ec.crt"), home.resolve("ec.key"));
+        leads(Client.builder()
+                .urls(node.url())
+                .token("wrong")
+                .sslContext(context)
+                .build());
+    }
+
+    @Test
     void aRenewedCertificateIsShown() throws Exception {
         Path certificate = Files.copy(home.resolve("tls.crt"), home.resolve("renewed.crt"));
         Path key = Files.copy(home.resolve("tls.key"), home.resolve("renewed.key"));

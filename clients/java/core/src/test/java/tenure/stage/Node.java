@@ -22,6 +22,8 @@ public final class Node implements AutoCloseable {
 
     private static final Pattern URL = Pattern.compile("(https?://127\\.0\\.0\\.1:\\d+)/");
 
+    private static final Pattern LAST_RESULT = Pattern.compile("\"last_run\":\\{[^}]*\"result\":\"(\\w+)\"");
+
     private final Process process;
     private final String url;
 
@@ -62,6 +64,13 @@ public final class Node implements AutoCloseable {
         if (answer.statusCode() != 200) {
             throw new AssertionError(answer.body());
         }
+    }
+
+    /** The result of a job's latest run, or "" if the election is not a job. */
+    public String lastResult(String election) throws IOException, InterruptedException {
+        var job = URI.create(url + "/v1/jobs/" + election.replace("/", "%2F"));
+        var result = LAST_RESULT.matcher(send(HttpRequest.newBuilder(job)).body());
+        return result.find() ? result.group(1) : "";
     }
 
     public void awaitWaiting(String election, String id) {

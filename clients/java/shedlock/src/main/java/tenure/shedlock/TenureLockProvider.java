@@ -1,5 +1,6 @@
 package tenure.shedlock;
 
+import java.lang.System.Logger.Level;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.time.Instant;
@@ -10,38 +11,48 @@ import java.util.Locale;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 import java.util.regex.Pattern;
 import net.javacrumbs.shedlock.core.ClockProvider;
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.SimpleLock;
 import net.javacrumbs.shedlock.support.LockException;
+import tenure.Body;
 import tenure.Campaign;
 import tenure.Client;
 import tenure.Leadership;
 import tenure.Options;
 import tenure.Outcome;
 import tenure.Tenure;
+import tenure.TenureException;
 
 /**
- * ShedLock's locks as elections. A lock lasts as long as its task runs, so {@code lockAtMostFor} has no effect. If the
- * lock cannot be kept, the thread that took it is interrupted before the lease ends.
+ * ShedLock's locks as elections. A lock lasts as long as its task runs. Its lease is {@code lockAtMostFor}, so a task
+ * that is cut off keeps others out for about that long. If the lock cannot be kept, the thread that took it is
+ * interrupted before the lease ends.
  *
  * <p>The task runs as the leader of {@code shedlock/NAME}. The end of {@code lockAtLeastFor} is a slot of {@code
  * shedlock-until/NAME}, so that it outlives the instance that ran the task.
  */
 public final class TenureLockProvider implements ExtensibleLockProvider {
-    /** Of one width, because slots compare byte by byte. */
+    /** Fixed width, because slots compare byte by byte. */
     private static final DateTimeFormatter SLOT = DateTimeFormatter.ofPattern(
                     "uuuu-MM-dd'T'HH:mm:ss.SSSSSS'Z'", Locale.ROOT)
             .withZone(ZoneOffset.UTC);
 
-    private static final Pattern NOT_IN_NAMES = Pattern.compile("[^A-Za-z0-9._:/-]");
-    /** Only the lock's holder records slots, but the store may not have heard yet that the last one has left. */
-    private static final Duration SLOT_PATIENCE = Duration.ofSeconds(5);
+    private static final Pattern INVALID_NAME_CHARS = Pattern.compile("[^A-Za-z0-9._:/-]");
+    /** Only the lock's holder records slots, but the store may not have the previous holder's release yet. */
+    private static final Duration SLOT_WAIT = Duration.ofSeconds(5);
+
+    private static final Duration MAX_LEASE = Duration.ofDays(1);
+    private static final int MAX_ELECTION_LENGTH = 255;
+    private static final System.Logger LOG = System.getLogger("tenure");
 
     private final Map<String, Leadership> held = new ConcurrentHashMap<>();
     private final Client client;
@@ -55,7 +66,8 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
     /** With a client and options of its own. */
     public TenureLockProvider(Client client, Options options) {
         this.client = Objects.requireNonNull(client, "client");
-        this.options = Objects.requireNonNull(options, "options");
+        // ShedLock does not tell its provider whether a task succeeded.
+        this.options = Objects.requireNonNull(options, "options").reportsResult(false);
     }
 
     /**
@@ -65,13 +77,17 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
      */
     @Override
     public Optional<SimpleLock> lock(LockConfiguration configuration) {
-        var hold = new Hold(configuration.getName());
+        var hold = new Hold(configuration);
         Instant tick = ClockProvider.now();
-        var attempt = new Thread(() -> hold.attempt(tick, configuration.getLockAtLeastUntil()), "tenure-shedlock");
+        var attempt = new Thread(() -> hold.attempt(configuration, tick), "tenure-shedlock");
         attempt.setDaemon(true);
         attempt.start();
         try {
-            return hold.taken.get() ? Optional.of(hold) : Optional.empty();
+            if (hold.taken.get()) {
+                return Optional.of(new Handle(hold));
+            }
+            LOG.log(Level.INFO, "skipping " + hold.name + ": it is locked");
+            return Optional.empty();
         } catch (InterruptedException e) {
             hold.unlock();
             Thread.currentThread().interrupt();
@@ -95,39 +111,97 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
         return leadership;
     }
 
-    /** ShedLock takes any text as a name. What an election's name cannot hold becomes {@code @} and its bytes. */
-    private static String escaped(String name) {
-        var bytes = HexFormat.of().withPrefix("@");
-        return NOT_IN_NAMES
-                .matcher(name)
-                .replaceAll(it -> bytes.formatHex(it.group().getBytes(StandardCharsets.UTF_8)));
+    /**
+     * Runs the work of a task that holds this lock, on the calling thread, and records its success or failure for
+     * {@code tenure jobs}.
+     *
+     * @throws IllegalStateException if this provider does not hold the lock
+     */
+    public <E extends Exception> void run(String lockName, Body<E> work) throws E, InterruptedException {
+        Leadership leadership = leadership(lockName);
+        try {
+            work.run(leadership);
+            leadership.reportResult(null);
+        } catch (Exception | Error e) {
+            leadership.reportResult(e);
+            throw e;
+        }
+    }
+
+    /** ShedLock allows any name. Invalid characters become {@code @} and their bytes; a long name ends in a hash. */
+    private static String election(String prefix, String name) {
+        var hex = HexFormat.of().withPrefix("@");
+        String escaped = prefix
+                + INVALID_NAME_CHARS
+                        .matcher(name)
+                        .replaceAll(match -> hex.formatHex(match.group().getBytes(StandardCharsets.UTF_8)));
+        if (escaped.length() <= MAX_ELECTION_LENGTH) {
+            return escaped;
+        }
+        String hash = "@@" + UUID.nameUUIDFromBytes(name.getBytes(StandardCharsets.UTF_8));
+        return escaped.substring(0, MAX_ELECTION_LENGTH - hash.length()) + hash;
+    }
+
+    /**
+     * What ShedLock gets: it can be unlocked or extended once. Unlike an {@code AbstractSimpleLock}, it stays valid
+     * after a failed extension, so that the end of the task still releases.
+     */
+    private static final class Handle implements SimpleLock {
+        private final Hold hold;
+        private boolean used;
+
+        Handle(Hold hold) {
+            this.hold = hold;
+        }
+
+        @Override
+        public synchronized void unlock() {
+            requireUnused();
+            used = true;
+            hold.unlock();
+        }
+
+        @Override
+        public synchronized Optional<SimpleLock> extend(Duration lockAtMostFor, Duration lockAtLeastFor) {
+            requireUnused();
+            used = hold.extend(new LockConfiguration(ClockProvider.now(), hold.name, lockAtMostFor, lockAtLeastFor));
+            return used ? Optional.of(new Handle(hold)) : Optional.empty();
+        }
+
+        private void requireUnused() {
+            if (used) {
+                throw new IllegalStateException("the lock " + hold.name + " was already unlocked or extended");
+            }
+        }
     }
 
     /** One lock, from the attempt to its release. */
-    private final class Hold implements SimpleLock {
+    private final class Hold {
         final CompletableFuture<Boolean> taken = new CompletableFuture<>();
         final String name;
         private final CompletableFuture<Void> unlocked = new CompletableFuture<>();
         private final Thread task = Thread.currentThread();
-        private final Campaign campaign;
+        private volatile Campaign campaign;
         private volatile Leadership leadership;
+        private volatile Instant atMostUntil;
         private boolean hasInterrupted;
 
-        Hold(String name) {
-            this.name = name;
-            campaign = client.campaign("shedlock/" + escaped(name), options);
+        Hold(LockConfiguration configuration) {
+            name = configuration.getName();
+            atMostUntil = configuration.getLockAtMostUntil();
         }
 
-        void attempt(Instant tick, Instant until) {
+        void attempt(LockConfiguration configuration, Instant tick) {
+            Instant until = configuration.getLockAtLeastUntil();
+            // The store takes a slot only if it is later than the recorded one. So the first slot checks that the
+            // previous task's lockAtLeastFor is over, and the second records this one's.
+            Body<RuntimeException> body = given -> {
+                if (record(SLOT.format(tick) + "-tick") && (!until.isAfter(tick) || record(SLOT.format(until)))) {
+                    keep(given);
+                }
+            };
             try {
-                Outcome outcome = campaign.tryLead(given -> {
-                    // The store takes a slot only if it is later than the recorded one. So the first asks whether the
-                    // last task's time is over, and the second records this one's.
-                    if (record(SLOT.format(tick) + "-tick") && (!until.isAfter(tick) || record(SLOT.format(until)))) {
-                        keep(given);
-                    }
-                });
-                if (outcome == Outcome.STOPPED) {
+                if (tryLead(configuration.getLockAtMostFor(), body) == Outcome.STOPPED) {
                     taken.completeExceptionally(new LockException("it was lost before the task could start"));
                 } else {
                     taken.complete(false);
@@ -137,12 +211,36 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
             }
         }
 
+        private Outcome tryLead(Duration atMostFor, Body<RuntimeException> body) throws InterruptedException {
+            Duration lease = atMostFor.compareTo(MAX_LEASE) > 0 ? MAX_LEASE : atMostFor;
+            if (lease.compareTo(options.ttl()) > 0) {
+                try {
+                    return tryLead(options.ttl(lease), body);
+                } catch (TenureException e) {
+                    if (!e.code().equals("bad_request")) {
+                        throw e;
+                    }
+                    LOG.log(
+                            Level.WARNING,
+                            "the store refuses lockAtMostFor as the lease of " + name + ", so a cut-off task keeps"
+                                    + " others out for only " + options.ttl() + ": " + e.getMessage());
+                }
+            }
+            return tryLead(options, body);
+        }
+
+        private Outcome tryLead(Options chosen, Body<RuntimeException> body) throws InterruptedException {
+            campaign = client.campaign(election("shedlock/", name), chosen);
+            return unlocked.isDone() ? Outcome.STOPPED : campaign.tryLead(body);
+        }
+
         private boolean record(String slot) throws InterruptedException {
-            try (var recorder = client.campaign("shedlock-until/" + escaped(name), options.patience(SLOT_PATIENCE))) {
+            try (var recorder = client.campaign(election("shedlock-until/", name), options.patience(SLOT_WAIT))) {
                 return recorder.oncePer(slot, unused -> {}) != Outcome.SKIPPED;
             }
         }
 
+        /** The release waits for the task, however slow, unless its thread has died and lockAtMostFor is over. */
         private void keep(Leadership given) {
             if (!given.check()) {
                 return;
@@ -150,44 +248,54 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
             leadership = given;
             held.put(name, given);
             taken.complete(true);
-            try {
-                unlocked.get();
-            } catch (InterruptedException | ExecutionException e) {
-                interruptTask();
-                unlocked.join(); // The release must wait for the task, however slow.
-            } finally {
-                held.remove(name, given);
+            while (!unlocked.isDone()) {
+                try {
+                    unlocked.get(1, TimeUnit.SECONDS);
+                } catch (InterruptedException | ExecutionException e) {
+                    interruptTask();
+                } catch (TimeoutException e) {
+                    if (!task.isAlive() && ClockProvider.now().isAfter(atMostUntil)) {
+                        LOG.log(Level.WARNING, "releasing " + name + ": its thread has ended without unlocking");
+                        unlocked.complete(null);
+                    }
+                }
             }
+            held.remove(name, given);
         }
 
         private synchronized void interruptTask() {
             if (!unlocked.isDone()) {
+                LOG.log(Level.WARNING, "interrupting the task of " + name + ": its lock cannot be kept");
                 hasInterrupted = true;
                 task.interrupt();
             }
         }
 
-        @Override
-        public void unlock() {
+        void unlock() {
             synchronized (this) {
                 if (unlocked.complete(null) && hasInterrupted && Thread.currentThread() == task) {
                     Thread.interrupted(); // It was meant for the task, not for what this thread does next.
                 }
             }
-            campaign.close();
+            if (campaign != null) {
+                campaign.close();
+            }
         }
 
-        @Override
-        public Optional<SimpleLock> extend(Duration lockAtMostFor, Duration lockAtLeastFor) {
+        boolean extend(LockConfiguration extended) {
             try {
-                if (leadership.check() && !lockAtLeastFor.isZero()) {
-                    record(SLOT.format(ClockProvider.now().plus(lockAtLeastFor)));
+                if (leadership.check() && !extended.getLockAtLeastFor().isZero()) {
+                    record(SLOT.format(extended.getLockAtLeastUntil()));
                 }
-                return leadership.check() ? Optional.of(this) : Optional.empty();
             } catch (InterruptedException e) {
                 Thread.currentThread().interrupt();
-                return Optional.empty();
+                return false;
             }
+            if (!leadership.check()) {
+                return false;
+            }
+            atMostUntil = extended.getLockAtMostUntil();
+            return true;
         }
     }
 }

@@ -164,7 +164,7 @@ class TenureLockProviderTest {
         try (var relay = new Relay(node)) {
             var client = Client.builder().urls(relay.url(), node.url()).build();
             var moving = new TenureLockProvider(client, Options.defaults().ttl(Duration.ofSeconds(20)));
-            var lock = moving.lock(new LockConfiguration(Instant.now(), name, HOUR, Duration.ZERO))
+            var lock = moving.lock(new LockConfiguration(Instant.now(), name, Duration.ofSeconds(20), Duration.ZERO))
                     .orElseThrow();
             var leadership = moving.leadership(name);
             relay.cut();
@@ -180,6 +180,44 @@ class TenureLockProviderTest {
     }
 
     @Test
+    void cutOffTaskKeepsOthersOutForLockAtMostFor() throws Exception {
+        try (var relay = new Relay(node)) {
+            Options shortLease = Options.defaults().ttl(Duration.ofSeconds(2)).endsWithProcess(false);
+            var cutOff = new TenureLockProvider(relay.client(), shortLease);
+            var lock = cutOff.lock(new LockConfiguration(Instant.now(), name, HOUR, Duration.ZERO))
+                    .orElseThrow();
+            relay.cut();
+            Thread.sleep(4_000); // Twice the lease of the options. An interrupt would fail the test.
+            assertTrue(cutOff.leadership(name).check());
+            assertFalse(runs(b));
+            relay.heal();
+            lock.unlock();
+        }
+    }
+
+    @Test
+    void lockOfADeadThreadEndsAfterLockAtMostFor() throws Exception {
+        var configuration = new LockConfiguration(Instant.now(), name, Duration.ofMillis(100), Duration.ZERO);
+        assertTrue(Events.aside(() -> a.lock(configuration)).get().isPresent());
+        Events.until("the lock is free", () -> runs(b));
+    }
+
+    @Test
+    void onlyAKnownResultIsRecorded() throws Exception {
+        assertTrue(runs(a));
+        assertEquals("", node.lastResult("shedlock/" + name));
+        var lock = a.lock(new LockConfiguration(Instant.now(), name, HOUR, Duration.ZERO))
+                .orElseThrow();
+        assertThrows(
+                IOException.class,
+                () -> a.run(name, leadership -> {
+                    throw new IOException("no database");
+                }));
+        lock.unlock();
+        assertEquals("failed", node.lastResult("shedlock/" + name));
+    }
+
+    @Test
     void withoutAnAnswerATickFailsAndIsNotSkipped() throws IOException {
         try (var relay = new Relay(node)) {
             relay.cut();
@@ -192,7 +230,7 @@ class TenureLockProviderTest {
 
     @Test
     void anyTextIsTheNameOfOneLock() {
-        var locks = List.of("nightly report ü$", "nightly@20report ü$").stream()
+        var locks = List.of("nightly report ü$", "nightly@20report ü$", "报".repeat(60) + 1, "报".repeat(60) + 2).stream()
                 .map(text -> a.lock(new LockConfiguration(Instant.now(), text, HOUR, Duration.ZERO))
                         .orElseThrow())
                 .toList();

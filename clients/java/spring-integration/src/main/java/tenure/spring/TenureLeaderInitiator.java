@@ -1,13 +1,21 @@
 package tenure.spring;
 
 import java.lang.System.Logger.Level;
+import java.util.Arrays;
+import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
+import org.aopalliance.intercept.MethodInterceptor;
 import org.springframework.context.ApplicationEventPublisher;
 import org.springframework.context.ApplicationEventPublisherAware;
 import org.springframework.context.SmartLifecycle;
+import org.springframework.context.support.AbstractApplicationContext;
 import org.springframework.integration.leader.Candidate;
 import org.springframework.integration.leader.Context;
 import org.springframework.integration.leader.DefaultCandidate;
@@ -22,19 +30,25 @@ import tenure.Tenure;
  * Contends for a {@link Candidate}'s role while the application context runs.
  *
  * <p>For each run it calls {@code onGranted}, publishes {@code OnGrantedEvent}, and later calls {@code onRevoked} and
- * publishes {@code OnRevokedEvent}, all on one thread. Leadership is released only after the last of them has returned.
+ * publishes {@code OnRevokedEvent}, all on one thread. Leadership is released only after the last of them has returned,
+ * and after the polls that {@link #pollerAdvice} guards.
  */
 public final class TenureLeaderInitiator implements SmartLifecycle, ApplicationEventPublisherAware {
     private static final System.Logger LOG = System.getLogger("tenure");
     private static final long PAUSE_AFTER_ERROR_MILLIS = 2_000;
 
     private final Context context = new RoleContext();
+    /** The polls in progress, each with its thread. */
+    private final List<Poll> polls = new CopyOnWriteArrayList<>();
+
     private final Client client;
     private final Candidate candidate;
     private final Options options;
     private volatile DefaultLeaderEventPublisher events = new DefaultLeaderEventPublisher();
     private volatile Leadership leadership;
+    private volatile Thread callbackThread;
     private volatile boolean revoking;
+    private volatile boolean publishFailedEvents;
     private volatile Run run;
     private volatile boolean autoStartup = true;
     /** As Spring's own initiators: after what it starts has been set up, and stopped before that. */
@@ -42,6 +56,8 @@ public final class TenureLeaderInitiator implements SmartLifecycle, ApplicationE
 
     /** The time from {@code start} to {@code stop}. */
     private record Run(Campaign campaign, CountDownLatch stopped) {}
+
+    private record Poll(Thread thread, CompletableFuture<Void> ended) {}
 
     /** For a role of which only the events matter, at the ports that {@code TENURE_HTTP} names. */
     public TenureLeaderInitiator(String role) {
@@ -63,6 +79,34 @@ public final class TenureLeaderInitiator implements SmartLifecycle, ApplicationE
     /** The leadership, for its token: from before {@code onGranted} until after {@code OnRevokedEvent}. */
     public Optional<Leadership> getLeadership() {
         return Optional.ofNullable(leadership);
+    }
+
+    /**
+     * An advice for the pollers of this role. Stopping a poller does not wait for its current poll, so without this
+     * advice that poll can overlap with the next leader's. With it, a poll starts only while this instance leads, and
+     * the release waits for it.
+     */
+    public MethodInterceptor pollerAdvice() {
+        return invocation -> {
+            // Registered before the check: a revocation either sees this poll, or this poll sees the revocation.
+            var poll = new Poll(Thread.currentThread(), new CompletableFuture<>());
+            polls.add(poll);
+            try {
+                if (context.isLeader()) {
+                    return invocation.proceed();
+                }
+                LOG.log(Level.INFO, "skipping a poll: this instance does not lead " + candidate.getRole());
+                return null;
+            } finally {
+                polls.remove(poll);
+                poll.ended().complete(null);
+            }
+        };
+    }
+
+    /** Whether {@code OnFailedToAcquireMutexEvent} is also published every 2 s while waiting; false by default. */
+    public void setPublishFailedEvents(boolean publishFailedEvents) {
+        this.publishFailedEvents = publishFailedEvents;
     }
 
     @Override
@@ -110,14 +154,54 @@ public final class TenureLeaderInitiator implements SmartLifecycle, ApplicationE
         thread.start();
     }
 
-    /** Returns when leadership is revoked and released, unless a callback has called it. */
+    /** Returns when leadership is revoked and released, unless a callback or a poll has called it. */
     @Override
     public void stop() {
-        Run present = run;
-        if (present != null) {
-            present.stopped().countDown();
-            present.campaign().close();
+        Thread caller = Thread.currentThread();
+        var stopped = new CompletableFuture<Void>();
+        stop(() -> stopped.complete(null));
+        if (caller != callbackThread && polls.stream().noneMatch(poll -> poll.thread() == caller)) {
+            stopped.join();
         }
+    }
+
+    /** Does not block, so that Spring's timeout for the shutdown phase applies. */
+    @Override
+    public void stop(Runnable callback) {
+        Run present = run;
+        if (present == null) {
+            callback.run();
+            return;
+        }
+        present.stopped().countDown();
+        var closer = new Thread(present.campaign()::close, "tenure-initiator-close");
+        var waiter = new Thread(() -> awaitThenRun(closer, callback), "tenure-initiator-stop");
+        for (Thread thread : List.of(closer, waiter)) {
+            thread.setDaemon(true);
+            thread.start();
+        }
+    }
+
+    private void awaitThenRun(Thread closer, Runnable callback) {
+        try {
+            do {
+                closer.join(100);
+            } while (closer.isAlive()
+                    && !isClosingContext(callbackThread)
+                    && polls.stream().map(Poll::thread).noneMatch(TenureLeaderInitiator::isClosingContext));
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+        } finally {
+            callback.run();
+        }
+    }
+
+    /** Such a thread waits for the shutdown, which would otherwise wait for it until the phase times out. */
+    private static boolean isClosingContext(Thread thread) {
+        return thread != null
+                && Arrays.stream(thread.getStackTrace())
+                        .anyMatch(frame -> frame.getMethodName().equals("close")
+                                && frame.getClassName().equals(AbstractApplicationContext.class.getName()));
     }
 
     private void contend(Run former, Run present) {
@@ -128,20 +212,38 @@ public final class TenureLeaderInitiator implements SmartLifecycle, ApplicationE
             // Nobody waits for this thread: to give up after an error would leave the role unfilled.
             do {
                 try {
-                    present.campaign().lead(this::serve);
-                } catch (RuntimeException | Error e) {
-                    report(e);
+                    awaitEnd(present.campaign().start(this::serve));
+                } catch (ExecutionException | RuntimeException e) {
+                    LOG.log(Level.ERROR, "cannot lead " + candidate.getRole() + "; retrying", e);
+                    publishFailure();
                 }
             } while (!present.stopped().await(PAUSE_AFTER_ERROR_MILLIS, TimeUnit.MILLISECONDS));
         } catch (InterruptedException e) {
-            present.stopped().countDown();
+            stop();
         }
     }
 
-    private void report(Throwable error) {
-        LOG.log(Level.ERROR, "cannot lead " + candidate.getRole() + "; trying again", error);
+    private void awaitEnd(CompletableFuture<?> campaign) throws InterruptedException, ExecutionException {
+        while (true) {
+            try {
+                campaign.get(PAUSE_AFTER_ERROR_MILLIS, TimeUnit.MILLISECONDS);
+                return;
+            } catch (TimeoutException e) {
+                if (publishFailedEvents && leadership == null) {
+                    publishFailure();
+                }
+            }
+        }
+    }
+
+    private void publishFailure() {
+        publish(() -> events.publishOnFailedToAcquire(this, context, candidate.getRole()));
+    }
+
+    /** As with Spring's own initiator, a failing listener does not cost the role. */
+    private void publish(Runnable event) {
         try {
-            events.publishOnFailedToAcquire(this, context, candidate.getRole());
+            event.run();
         } catch (RuntimeException e) {
             LOG.log(Level.WARNING, "a listener of " + candidate.getRole() + " has failed", e);
         }
@@ -149,11 +251,13 @@ public final class TenureLeaderInitiator implements SmartLifecycle, ApplicationE
 
     private void serve(Leadership given) throws InterruptedException {
         leadership = given;
+        callbackThread = Thread.currentThread();
+        LOG.log(Level.INFO, "this instance now leads " + candidate.getRole() + " with token " + given.token());
         revoking = false;
         try {
             candidate.onGranted(context);
             if (given.check()) {
-                events.publishOnGranted(this, context, candidate.getRole());
+                publish(() -> events.publishOnGranted(this, context, candidate.getRole()));
             }
             // The check finds an interrupt that a callback has swallowed.
             while (given.check()) {
@@ -166,15 +270,18 @@ public final class TenureLeaderInitiator implements SmartLifecycle, ApplicationE
 
     private void revoke() {
         revoking = true;
+        LOG.log(Level.INFO, "this instance stops leading " + candidate.getRole());
         // A body gets one interrupt. Unless onGranted has failed, that is past, and the callbacks wait undisturbed.
         Thread.interrupted();
         try {
             candidate.onRevoked(context);
         } finally {
             try {
-                events.publishOnRevoked(this, context, candidate.getRole());
+                publish(() -> events.publishOnRevoked(this, context, candidate.getRole()));
             } finally {
+                polls.forEach(poll -> poll.ended().join());
                 leadership = null;
+                callbackThread = null;
             }
         }
     }

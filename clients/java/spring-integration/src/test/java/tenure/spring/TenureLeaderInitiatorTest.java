@@ -10,6 +10,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.junit.jupiter.api.AfterAll;
@@ -24,7 +25,11 @@ import org.springframework.integration.config.EnableIntegration;
 import org.springframework.integration.endpoint.EventDrivenConsumer;
 import org.springframework.integration.leader.AbstractCandidate;
 import org.springframework.integration.leader.Context;
+import org.springframework.integration.leader.DefaultCandidate;
 import org.springframework.integration.leader.event.AbstractLeaderEvent;
+import org.springframework.integration.leader.event.OnFailedToAcquireMutexEvent;
+import org.springframework.integration.leader.event.OnGrantedEvent;
+import org.springframework.scheduling.support.PeriodicTrigger;
 import tenure.Client;
 import tenure.Options;
 import tenure.stage.Events;
@@ -192,6 +197,70 @@ class TenureLeaderInitiatorTest {
         });
         events.expect("a granted", "a revokes", "a OnRevokedEvent", "a OnFailedToAcquireMutexEvent");
         events.expect("a granted", "a OnGrantedEvent");
+    }
+
+    private TenureLeaderInitiator initiator(String id) {
+        return new TenureLeaderInitiator(node.client(), new DefaultCandidate(id, role), Node.LONG);
+    }
+
+    @Test
+    void releaseWaitsForAPollThatIgnoresInterrupts() throws Exception {
+        mayRevoke.countDown();
+        var mayEnd = new CompletableFuture<Void>();
+        var initiator = initiator("a");
+        try (var a = Replica.application(initiator, role, new PeriodicTrigger(Duration.ofHours(1)), () -> {
+            events.add("polls");
+            mayEnd.join();
+        })) {
+            a.refresh();
+            events.expect("polls");
+            successor();
+            initiator.getContext().yield();
+            try {
+                events.expectNothing();
+            } finally {
+                mayEnd.complete(null);
+            }
+            events.expect("b granted");
+        }
+    }
+
+    @Test
+    void failingListenerDoesNotCostTheRole() throws Exception {
+        var initiator = initiator("a");
+        initiator.setApplicationEventPublisher(event -> {
+            events.add(event.getClass().getSimpleName());
+            if (event instanceof OnGrantedEvent) {
+                throw new IllegalStateException("a listener fails");
+            }
+        });
+        initiator.start();
+        events.expect("OnGrantedEvent");
+        events.expectNothing();
+        assertTrue(initiator.getContext().isLeader());
+        initiator.stop();
+    }
+
+    @Test
+    void waitingInitiatorPublishesFailedEventsIfAsked() throws Exception {
+        leader();
+        var initiator = initiator("b");
+        initiator.setPublishFailedEvents(true);
+        initiator.setApplicationEventPublisher(
+                event -> events.add(event.getClass().getSimpleName()));
+        initiator.start();
+        events.expect(OnFailedToAcquireMutexEvent.class.getSimpleName());
+        initiator.stop();
+    }
+
+    @Test
+    void stopWithCallbackDoesNotBlock() throws Exception {
+        var a = leader();
+        a.initiator.stop(() -> events.add("stopped"));
+        events.expect("a revokes");
+        events.expectNothing();
+        mayRevoke.countDown();
+        events.expect("a OnRevokedEvent", "stopped");
     }
 
     @Test

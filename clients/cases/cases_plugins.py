@@ -1,0 +1,112 @@
+"""Case 24: three replicas of an application with a scheduler plug-in, through four faults."""
+
+from __future__ import annotations
+
+import itertools
+import re
+import time
+from datetime import datetime, timezone
+from typing import NamedTuple
+
+from cases_faults import urls
+from processes import Process, expect, until
+from stage import Stage, case
+
+PERIOD = 2
+"""Seconds between two ticks."""
+LOG_DELAY = 12
+"""A skip is logged when its attempt has given up, which can be this many seconds later."""
+_LOG_LINE = re.compile(r"^(\S+ \S+) .*(?:skipping|cannot take|Unexpected error)", re.MULTILINE)
+
+
+class Run(NamedTuple):
+    begin: float
+    end: float | None
+    tick: int
+    replica: Process
+
+
+def runs(replicas: list[Process]) -> list[Run]:
+    found = []
+    for replica in replicas:
+        text = replica.out.read_text()
+        ends = dict(re.findall(r"^end (\d+) (\d{13})$", text, re.MULTILINE))
+        for fired, at in re.findall(r"^begin (\d+) (\d{13})$", text, re.MULTILINE):
+            end = int(ends[fired]) / 1000 if fired in ends else None
+            tick = int(int(fired) / 1000 + 0.1) // PERIOD * PERIOD
+            found.append(Run(int(at) / 1000, end, tick, replica))
+    return sorted(found, key=lambda run: run.begin)
+
+
+def logged_skips(replicas: list[Process]) -> list[float]:
+    stamps = (stamp for replica in replicas for stamp in _LOG_LINE.findall(replica.errors()))
+    times = (datetime.strptime(stamp, "%Y/%m/%d %H:%M:%S") for stamp in stamps)
+    return [at.replace(tzinfo=timezone.utc).timestamp() for at in times]
+
+
+def three_replicas(stage: Stage, plugin: str, standby_has_ticks: bool = True) -> None:
+    nodes = stage.nodes(3)
+    replicas: list[Process] = []
+
+    def start() -> None:
+        replicas.append(stage.replica(plugin, urls(nodes)))
+
+    def next_run() -> Run:
+        since = time.time()
+        return until("a tick runs", lambda: next((r for r in runs(replicas) if r.begin > since), None))
+
+    def all_started() -> None:
+        until("all have started", lambda: all("started" in r.out.read_text() for r in replicas))
+
+    for _ in range(3):
+        start()
+    all_started()
+    for fault in Process.terminate, Process.kill:
+        victim = next_run().replica
+        fault(victim)
+        victim.ends()
+        start()
+    all_started()
+    paused = next_run().replica
+    paused.freeze()
+    next_run()
+    paused.thaw()
+    next_run()
+    nodes[0].process.kill()  # Every replica prefers this one.
+    next_run()
+    next_run()
+
+    done = runs(replicas)
+    # One scheduler fires each tick once, but a stalled one may label it with the next tick's time.
+    for run, other in itertools.combinations(done, 2):
+        if run.replica is not other.replica:
+            expect(run.tick != other.tick, f"tick {run.tick} ran twice")
+            if run.end and run.replica is not paused:
+                expect(run.end <= other.begin, f"ticks {run.tick} and {other.tick} overlap")
+    missed = sorted(set(range(done[0].tick, done[-1].tick, PERIOD)) - {run.tick for run in done})
+    skips = logged_skips(replicas)
+    for tick in missed if standby_has_ticks else []:
+        logged = any(tick - 1 <= at <= tick + LOG_DELAY for at in skips)
+        expect(logged, f"tick {tick} was missed without a log line")
+    stage.seen.append(f"{len(done)} ticks ran, {len(missed)} missed")
+
+
+@case(24, "gocron's Elector", only="go")
+def gocron_elector(stage: Stage) -> None:
+    three_replicas(stage, "gocron-elector")
+
+
+@case(24, "gocron's Locker", only="go")
+def gocron_locker(stage: Stage) -> None:
+    three_replicas(stage, "gocron-locker")
+
+
+@case(24, "ShedLock", only="java")
+def shedlock(stage: Stage) -> None:
+    three_replicas(stage, "shedlock")
+
+
+@case(24, "Spring Integration", only="java")
+def spring(stage: Stage) -> None:
+    """A standby's poller is stopped, so it has no tick that it could log."""
+    three_replicas(stage, "spring", standby_has_ticks=False)
