@@ -19,7 +19,10 @@ use tenure_testkit::{
     PATIENCE, assert_safe,
     candidate::Candidate,
     servers::{Etcd, Server, free_port, others},
-    suite::{Store, conforms, never_two_leaders_through, silent_store_costs_the_lease},
+    suite::{
+        Store, a_silent_store_has_no_known_leader, conforms, never_two_leaders_through,
+        silent_store_costs_the_lease,
+    },
 };
 
 const TTL: Duration = Duration::from_secs(1);
@@ -135,9 +138,9 @@ fn a_leader_of_etcd_that_is_killed_makes_no_second_leader() {
 fn a_silent_etcd_costs_the_lease() {
     let dir = tempfile::tempdir().unwrap();
     let etcd = start(dir.path(), 1);
-    silent_store_costs_the_lease(&store(&etcd, TTL), program(), "silent", |signal| {
-        etcd.signal(signal);
-    });
+    let signal = |signal| etcd.signal(signal);
+    silent_store_costs_the_lease(&store(&etcd, TTL), program(), "silent", signal);
+    a_silent_store_has_no_known_leader(&store(&etcd, TTL), signal);
 }
 
 #[test]

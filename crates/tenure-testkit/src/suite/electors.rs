@@ -35,7 +35,11 @@ pub(super) async fn elected(campaign: &mut Campaign) -> Leadership {
 }
 
 /// Waits until the observer sees what is wanted; its revisions never go back.
-async fn sees(observer: &mut Observer, what: &str, wanted: impl Fn(&View) -> bool) -> View {
+pub(super) async fn sees(
+    observer: &mut Observer,
+    what: &str,
+    wanted: impl Fn(&View) -> bool,
+) -> View {
     let mut last = None;
     loop {
         let change = tokio::time::timeout(PATIENCE, observer.changed()).await;
@@ -270,10 +274,12 @@ pub async fn slots_are_taken_once(store: &Store) {
         let taken = leadership.take(slot).await;
         taken.unwrap_or_else(|error| panic!("slot {slot}: {error}"))
     };
+    // Slots outlive the scenario, so an attempt after a stall needs an election of its own.
+    let election = format!("slots-{}", crate::candidate::monotonic_nanos());
     let mut last: Option<(&str, Token)> = None;
     for (id, slots) in [("one", ["05", "05"]), ("two", ["06 x", "05"]), ("three", ["06", "10"])] {
         let elector = elector(store).await;
-        let mut campaign = campaign(&elector, "slots", id);
+        let mut campaign = campaign(&elector, &election, id);
         let leadership = elected(&mut campaign).await;
         if let Some((slot, token)) = last {
             let Taken::Before(before) = take(&leadership, slot).await else {

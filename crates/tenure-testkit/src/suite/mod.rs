@@ -8,7 +8,9 @@ mod electors;
 mod families;
 mod lines;
 mod processes;
+mod runs;
 mod servers;
+mod views;
 
 use std::{path::Path, time::Duration};
 
@@ -26,7 +28,9 @@ pub use processes::{
     a_proved_death_is_succeeded_at_once, killed_holder_is_succeeded, paused_holder_notices_first,
     resigns_on_request,
 };
+pub use runs::runs_are_recorded;
 pub use servers::{never_two_leaders_through, silent_store_costs_the_lease};
+pub use views::a_silent_store_has_no_known_leader;
 
 /// What the suite needs to know about a store.
 #[derive(Debug, Clone)]
@@ -71,7 +75,7 @@ pub async fn conforms_with_many_at(store: &Store, program: &Path, ttl: Duration)
     steady!(store;
         only_one_of_many_leads, tokens_rise_over_tenures, hand_over_by_resigning,
         hand_over_to_a_named_candidate, withdrawing_leaves_the_queue, observers_follow,
-        slots_are_taken_once, duplicates_never_lead_together,
+        slots_are_taken_once, runs_are_recorded, duplicates_never_lead_together,
         a_family_is_shared_evenly, a_family_is_divided_in_one_way
     );
     if store.shared {

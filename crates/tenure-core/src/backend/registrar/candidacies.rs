@@ -112,6 +112,7 @@ impl Registrar {
         now: Moment,
     ) {
         let (election, told) = (&bid.election, self.renewals.told());
+        let poll = self.poll;
         let entry = self.entry(election);
         entry.busy = false;
         if entry.bid.as_ref() != Some(bid) {
@@ -119,6 +120,10 @@ impl Registrar {
             self.give_back(bid, &result, now);
             return self.look_after(election, now);
         }
+        // A store that refuses still responds: keep the followers' view from expiring.
+        entry.needs_read = matches!(result, Err(StoreError::Refused { .. }))
+            && entry.followed.is_some()
+            && entry.reported_at().is_none_or(|at| at + poll <= now);
         let Ok(Report::Stood(mut holdings)) = result else { return self.ask_later(election, now) };
         let Some(holding) = holdings.pop() else { return self.ask_later(election, now) };
         let token = holding.token_of(bid.session);

@@ -55,6 +55,8 @@ pub(super) struct Entry {
     /// This process has just handed over, and lets others go first until then. With the session that
     /// did, which the store's last word may still name as the holder.
     pub(super) stands_back: Option<(Moment, SessionId)>,
+    /// The store refuses acquisitions, so the next step reads who leads instead.
+    pub(super) needs_read: bool,
     known: Option<LastReport>,
     /// This process has released its tenure since `known` was reported, so that is out of date.
     pub(super) released: bool,
@@ -75,6 +77,7 @@ impl Entry {
             held_up: false,
             again: false,
             stands_back: None,
+            needs_read: false,
             known: None,
             released: false,
             lost_sight: false,
@@ -119,7 +122,7 @@ impl Entry {
             self.stands_back = None;
         }
         match &self.bid {
-            Some(bid) if self.held.is_none() && self.stands_back.is_none() => {
+            Some(bid) if self.held.is_none() && self.stands_back.is_none() && !self.needs_read => {
                 Some(Task::Acquire(bid.clone()))
             }
             _ => (self.followed.is_some() || self.bid.is_some()).then_some(Task::Look),
@@ -169,6 +172,11 @@ impl Entry {
         let seen = Seen { revision: self.floor, holder: None, handover: false, revoked: false };
         word.seen = Some(seen);
         word
+    }
+
+    /// When the store last reported the election's state.
+    pub(super) fn reported_at(&self) -> Option<Moment> {
+        self.known.as_ref().map(|known| known.heard)
     }
 
     /// When the silence about it has lasted too long.

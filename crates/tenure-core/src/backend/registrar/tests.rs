@@ -301,3 +301,69 @@ fn a_new_observer_does_not_see_a_tenure_that_was_released() {
     });
     assert_eq!(views.collect::<Vec<_>>(), [View::Vacant]);
 }
+
+/// The views that followers were given.
+fn views(effects: &[Effect]) -> Vec<View> {
+    let views = effects.iter().filter_map(|effect| match effect {
+        Effect::Say(News::Seen(word)) => Some(word.sighting.view.clone()),
+        _ => None,
+    });
+    views.collect()
+}
+
+/// A registrar that follows an election, and has just read that another process leads it.
+fn following(election: &ElectionName, now: Moment) -> (Registrar, SessionId, Holding) {
+    let (mut registrar, session) = opened(Ttl::USUAL, now);
+    let other = SessionId { process: Incarnation::from_random(2), number: 1 };
+    let holding = held(other, Token::new(5));
+    registrar.follow(election, now);
+    let look = step(&effects(&mut registrar), |step| matches!(step, Step::Look(_)));
+    registrar.done(look, Ok(Report::Stood(Vec::from([holding.clone()]))), now);
+    effects(&mut registrar);
+    (registrar, session, holding)
+}
+
+/// Regression: `Unknown` came only when a request failed, and only once: every later follower got
+/// the former leader.
+#[test]
+fn a_view_expires_after_one_lease_for_present_and_later_followers() {
+    let start = Moment::from_nanos(1);
+    let election = ElectionName::new("x").expect("a name of letters");
+    let (mut registrar, ..) = following(&election, start);
+    // The next read hangs.
+    let mut now = start;
+    while views(&effects(&mut registrar)).is_empty() {
+        now = registrar.next_deadline().expect("a timer for the expiry");
+        registrar.tick(now);
+    }
+    assert_eq!(now, start + Ttl::USUAL.get());
+    registrar.follow(&election, now);
+    assert_eq!(views(&effects(&mut registrar)), [View::Unknown]);
+    registrar.unfollow(&election);
+    registrar.follow(&election, now);
+    assert_eq!(views(&effects(&mut registrar)), [View::Unknown]);
+}
+
+/// A candidate that stands back for client-go must stay ready, or a rolling update never ends.
+#[test]
+fn a_candidate_whose_acquisitions_are_refused_still_knows_who_leads() {
+    let start = Moment::from_nanos(1);
+    let election = ElectionName::new("x").expect("a name of letters");
+    let (mut registrar, session, holding) = following(&election, start);
+    let request = RequestId { process: session.process, number: 2 };
+    registrar.ask(request, campaign(session, &election), start);
+    let mut now = start;
+    while now < start + Ttl::USUAL.get() * 3 {
+        while let Some(effect) = registrar.poll() {
+            assert_ne!(views(core::slice::from_ref(&effect)), [View::Unknown]);
+            let Effect::Run { number, step } = effect else { continue };
+            let result = match step {
+                Step::Look(_) => Ok(Report::Stood(Vec::from([holding.clone()]))),
+                _ => Err(StoreError::Refused { why: String::from("the ttl is too long") }),
+            };
+            registrar.done(number, result, now);
+        }
+        now = registrar.next_deadline().expect("a retry");
+        registrar.tick(now);
+    }
+}

@@ -28,6 +28,10 @@ impl Timers {
         }
     }
 
+    pub(super) fn get(&self, election: &ElectionName) -> Option<Moment> {
+        self.of.get(election).copied()
+    }
+
     pub(super) fn first(&self) -> Option<Moment> {
         self.order.first().map(|(due, _)| *due)
     }

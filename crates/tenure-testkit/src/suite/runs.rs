@@ -1,0 +1,74 @@
+//! The run records of jobs.
+
+use std::time::{Duration, Instant};
+
+use tenure::{
+    Elector, Lead, WallTime,
+    work::{ExitStatus, Run, RunResult, WorkReport},
+};
+
+use super::{
+    Store,
+    electors::{campaign, elected, elector},
+};
+use crate::PATIENCE;
+
+const EXPECT_EVERY: Option<Duration> = Some(Duration::from_secs(60));
+
+/// Runs outlive their tenures, the last success is kept, and a run without a result is lost.
+///
+/// # Panics
+/// When that is not so.
+pub async fn runs_are_recorded(store: &Store) {
+    // A scenario may be repeated on the same server.
+    let name = format!("runs/{}", std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros());
+    let reader = elector(store).await;
+    assert_eq!(results(&reader, &name).await, []);
+    let expected =
+        [RunResult::Succeeded, RunResult::Failed(Some(ExitStatus::Code(3))), RunResult::Lost];
+    for (index, result) in expected.into_iter().enumerate() {
+        let elector = elector(store).await;
+        let mut campaign = campaign(&elector, &name, "a");
+        let leadership = elected(&mut campaign).await;
+        let run =
+            Run::start("it's \"v1\"", 1, "host", leadership.token(), WallTime::from_micros(1));
+        report(&leadership, run.clone()).await;
+        wait_for(&reader, &name, &[&expected[..index], &[RunResult::Running]].concat()).await;
+        if result != RunResult::Lost {
+            report(&leadership, run.finish(result, WallTime::from_micros(2))).await;
+        }
+        leadership.resign();
+        campaign.withdraw(PATIENCE).await;
+        elector.close();
+    }
+    wait_for(&reader, &name, &expected).await;
+    let jobs = reader.jobs(&name).await.unwrap_or_else(|error| panic!("{error}"));
+    let [(listed, Ok(job))] = &jobs[..] else { panic!("{jobs:?}") };
+    assert_eq!(listed.as_str(), name);
+    assert_eq!(job.expect_every(), EXPECT_EVERY);
+    assert_eq!(job.last_success().map(|run| run.slot.as_str()), Some("it's \"v1\""));
+    reader.close();
+}
+
+async fn report(lead: &Lead, run: Run) {
+    let reported = lead.report(WorkReport::Run { run, expect_every: EXPECT_EVERY }).await;
+    reported.unwrap_or_else(|error| panic!("{error}"));
+}
+
+async fn results(reader: &Elector, name: &str) -> Vec<RunResult> {
+    let job = reader.job(name).await.unwrap_or_else(|error| panic!("{error}"));
+    job.iter().flat_map(|job| job.runs()).map(|run| run.result).collect()
+}
+
+/// The reader may be connected to a server that lags.
+async fn wait_for(reader: &Elector, name: &str, expected: &[RunResult]) {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let actual = results(reader, name).await;
+        if actual == expected {
+            return;
+        }
+        assert!(Instant::now() < deadline, "expected {expected:?}, found {actual:?}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
