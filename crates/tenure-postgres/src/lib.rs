@@ -6,6 +6,7 @@
 
 mod address;
 mod clock;
+mod environment;
 mod guarantees;
 mod jumps;
 mod link;
@@ -13,6 +14,7 @@ mod passfile;
 mod reconnect;
 mod schema;
 mod sql;
+mod ssl_settings;
 mod store;
 mod tls;
 mod trouble;
@@ -28,6 +30,7 @@ use tokio::sync::Notify;
 use tokio_postgres::types::Type;
 
 use address::Address;
+use environment::Environment;
 use guarantees::Push;
 use link::{Dialer, Encryption, Probe};
 use reconnect::Reconnecting;
@@ -39,7 +42,7 @@ use store::{Postgres, StoreState};
 /// # Errors
 /// [`ConnectError::Url`] as [`connect`] gives it, when the URL cannot be used.
 pub fn migrations(url: &str) -> Result<String, ConnectError> {
-    let address = Address::parse(&StoreUrl::from(url))?;
+    let address = Address::parse(&StoreUrl::from(url), &Environment::default())?;
     Ok(Sql::on(&address.schema, &address.table).schema)
 }
 
@@ -49,14 +52,15 @@ pub fn migrations(url: &str) -> Result<String, ConnectError> {
 /// The URL is libpq's (`postgres://user@host1,host2/database?sslmode=verify-full`), with these
 /// parameters besides: `schema` (`public`), `table` (`tenure_lease`), `migrate` (`yes`; `no`:
 /// missing tables are an error that tells the SQL), `listen` (`yes`; `no`: changes are found by
-/// asking). A password that is not in the URL is taken from `PGPASSWORD` or `~/.pgpass`.
+/// asking). libpq's variables and `~/.pgpass` supply what the URL leaves out, except the server and
+/// the database: a variable that disagrees with their defaults is an error.
 ///
 /// The runtime that this is called on keeps the connections going.
 ///
 /// # Errors
 /// [`ConnectError`] says what is wrong, why, and what to do about it.
 pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
-    let mut address = Address::parse(&connect.url)?;
+    let mut address = Address::parse(&connect.url, &Environment::of_this_process())?;
     if address.config.get_tcp_user_timeout().is_none() {
         address.config.tcp_user_timeout(connect.timeout);
     }

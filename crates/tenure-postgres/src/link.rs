@@ -16,6 +16,7 @@ use tenure_core::{
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite},
+    net::lookup_host,
     sync::Notify,
     task::AbortHandle,
 };
@@ -117,36 +118,75 @@ impl Dialer {
         }
     }
 
-    /// Connects to the first server that can grant. One that is frozen answers nothing and refuses
-    /// nothing, so the others do not wait for its end. When all are silent the first is tried once more
-    /// beside that, and again: a packet that was lost the kernel repeats only after a second.
+    /// Connects to the first server that can grant. When all are silent, the first is tried again in
+    /// parallel: the kernel resends a lost packet only after a second.
     async fn connect(&self, listen: bool) -> Result<Link, ConnectError> {
         let endpoints = &self.address.endpoints;
-        let first = match is_balanced(&self.address.config) {
-            true => std::process::id().try_into().unwrap_or(0),
-            false => self.last.load(Ordering::Relaxed),
+        let first = if is_balanced(&self.address.config) {
+            std::process::id().try_into().unwrap_or(0)
+        } else {
+            self.last.load(Ordering::Relaxed)
         };
-        let order = (0..endpoints.len()).map(|at| (first + at) % endpoints.len());
-        let mut order = order.collect::<Vec<_>>().into_iter();
-        let (mut tried, mut failures) = (FuturesUnordered::new(), Vec::new());
-        let attempt =
-            |at: usize| async move { (at, self.connect_to(&endpoints[at], listen).await) };
-        tried.extend(order.next().map(attempt));
-        while !tried.is_empty() {
+        let attempt = |offset: usize| async move {
+            let at = (first + offset) % endpoints.len();
+            let link = self.connect_to_host(&endpoints[at], listen).await?;
+            self.last.store(at, Ordering::Relaxed);
+            Ok(link)
+        };
+        self.race(endpoints.len(), AGAIN, attempt).await
+    }
+
+    /// Connects to one host, at whichever of its addresses can grant.
+    async fn connect_to_host(
+        &self,
+        endpoint: &Endpoint,
+        listen: bool,
+    ) -> Result<Link, ConnectError> {
+        let mut resolved = Vec::new();
+        if let (Some(name), None, false) = (&endpoint.host, endpoint.address, endpoint.is_socket())
+        {
+            let addresses = lookup_host((name.as_str(), endpoint.port)).await.map_err(|error| {
+                ConnectError::Unavailable {
+                    store: self.label.clone(),
+                    why: format!("{name}: {error}"),
+                }
+            })?;
+            resolved.extend(
+                addresses
+                    .map(|address| Endpoint { address: Some(address.ip()), ..endpoint.clone() }),
+            );
+        }
+        if resolved.is_empty() {
+            return self.connect_to(endpoint, listen).await;
+        }
+        self.race(resolved.len(), 0, |at| self.connect_to(&resolved[at], listen)).await
+    }
+
+    /// Starts the attempts `0..count` in order, each when one has failed or has been silent for a
+    /// while, and then attempt 0 up to `repeats` more times. The first success wins.
+    async fn race<F>(
+        &self,
+        count: usize,
+        repeats: usize,
+        attempt: impl Fn(usize) -> F,
+    ) -> Result<Link, ConnectError>
+    where
+        F: Future<Output = Result<Link, ConnectError>>,
+    {
+        let mut order = 0..count;
+        let mut running: FuturesUnordered<_> = order.next().map(&attempt).into_iter().collect();
+        let mut failures = Vec::new();
+        while !running.is_empty() {
             tokio::select! {
-                Some((at, result)) = tried.next() => match result {
-                    Ok(link) => {
-                        self.last.store(at, Ordering::Relaxed);
-                        return Ok(link);
-                    }
+                Some(result) = running.next() => match result {
+                    Ok(link) => return Ok(link),
                     Err(error) => {
                         failures.push(error);
-                        tried.extend(order.next().map(attempt));
+                        running.extend(order.next().map(&attempt));
                     }
                 },
-                () = tokio::time::sleep(self.share), if tried.len() < endpoints.len() + AGAIN => {
-                    let next = order.next().unwrap_or(first % endpoints.len());
-                    tried.push(attempt(next));
+                () = tokio::time::sleep(self.share), if !order.is_empty() || (repeats > 0 && running.len() < count + repeats) => {
+                    running.push(attempt(order.next().unwrap_or(0)));
                 }
             }
         }
@@ -164,6 +204,12 @@ impl Dialer {
             match self.enter(&config, &own).await {
                 Ok((client, driver)) => return self.greet(client, driver, &own, listen).await,
                 Err(error) if ways.peek().is_some() && trouble::is_about_encryption(&error) => {}
+                Err(error) if trouble::chain(&error).contains("password missing") => {
+                    let file = self.address.stored_password(endpoint).err().unwrap_or_default();
+                    return Err(self.unusable(format!(
+                        "it wants a password, but neither the URL nor PGPASSWORD has one, and {file}"
+                    )));
+                }
                 Err(error) => return Err(trouble::of_connecting(&error, self.label.clone())),
             }
         }
@@ -196,7 +242,7 @@ impl Dialer {
     ) -> Result<Link, ConnectError> {
         let failed = |error| trouble::of_connecting(&error, self.label.clone());
         let said = client.query_typed_one(&self.sql.server, &[]).await.map_err(failed)?;
-        let server = self.judge(&said).map_err(|why| self.unusable(why))?;
+        let server = self.check_server(&said)?;
         *locked(own) = said.get("pid");
         if listen {
             let listen = format!("LISTEN \"{}\"", self.sql.channel);
@@ -218,19 +264,26 @@ impl Dialer {
         ConnectError::Unusable { store: self.label.clone(), why }
     }
 
-    fn judge(&self, said: &Row) -> Result<Server, String> {
+    fn check_server(&self, said: &Row) -> Result<Server, ConnectError> {
         let version: i32 = said.get("version");
         if version < OLDEST {
-            return Err(format!(
+            return Err(self.unusable(format!(
                 "it is version {}, and at least {} is needed",
                 version / 10_000,
                 OLDEST / 10_000
-            ));
+            )));
         }
-        // A user who may only read may look; a server that only reads may be a former primary.
-        let may_look = self.only_looks && said.get("user_reads");
-        if said.get("recovering") || (said.get("read_only") && !may_look) {
-            return Err(String::from(trouble::STANDBY));
+        let is_read_only: bool = said.get("read_only");
+        let is_user_setting: bool = said.get("user_reads");
+        // During a switchover every server is a standby or read-only for a while.
+        if said.get("recovering") || (is_read_only && !is_user_setting) {
+            let why = String::from(trouble::STANDBY);
+            return Err(ConnectError::Unavailable { store: self.label.clone(), why });
+        }
+        if is_read_only && !self.only_looks {
+            return Err(self.unusable(String::from(
+                "this user is read-only (default_transaction_read_only), so it cannot hold leases",
+            )));
         }
         Ok(Server {
             fsync: said.get("fsync"),

@@ -2,54 +2,65 @@
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
-/// The lines of such a file.
-pub(crate) struct Passwords(String);
+use tenure_core::backend::saved_text;
 
-/// Reads it, unless others than its owner can.
-pub(crate) fn read(path: &Path) -> Option<Passwords> {
-    let mode = fs::metadata(path).ok().filter(fs::Metadata::is_file)?.permissions().mode();
-    if mode & 0o077 != 0 {
-        let path = path.display();
-        tracing::warn!(%path, "not read, as others could read it, too: chmod 600 mends that");
-        return None;
+/// The contents of a password file. Like libpq, Tenure compares and sends bytes in any encoding.
+pub(crate) struct Passwords(Vec<u8>);
+
+/// Reads a password file. An error continues a sentence that begins with the file's name.
+pub(crate) fn read(path: &Path) -> Result<Passwords, String> {
+    let unreadable = |error: std::io::Error| format!("cannot be read: {error}");
+    let metadata = fs::metadata(path).map_err(unreadable)?;
+    if !metadata.is_file() {
+        return Err(String::from("is not a regular file"));
     }
-    fs::read_to_string(path).ok().map(Passwords)
+    if metadata.permissions().mode() & 0o077 != 0 {
+        return Err(String::from("is ignored because other users have access to it (chmod 600)"));
+    }
+    let bytes = fs::read(path).map_err(unreadable)?;
+    Ok(Passwords(match bytes.as_slice() {
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => saved_text(&bytes).unwrap_or_default().into_bytes(),
+        [0xef, 0xbb, 0xbf, text @ ..] | text => text.to_vec(),
+    }))
 }
 
 impl Passwords {
-    /// The password of a user there.
+    /// The password in the first line that matches.
     pub(crate) fn password(
         &self,
         host: &str,
         port: u16,
         database: &str,
         user: &str,
-    ) -> Option<String> {
+    ) -> Option<Vec<u8>> {
         let port = port.to_string();
         let wanted = [host, &port, database, user];
-        self.0.lines().filter(|line| !line.starts_with('#')).find_map(|line| {
+        let lines = self.0.split(|byte| matches!(byte, b'\r' | b'\n'));
+        lines.filter(|line| !line.starts_with(b"#")).find_map(|line| {
             let (fields, password) = fields(line)?;
-            let fits = |(field, wanted): (&String, &&str)| field == "*" || field == wanted;
-            fields.iter().zip(&wanted).all(fits).then_some(password)
+            let matches =
+                |(field, wanted): (&Vec<u8>, &str)| field == b"*" || field == wanted.as_bytes();
+            fields.iter().zip(wanted).all(matches).then_some(password)
         })
     }
 }
 
-/// Four fields, and all that follows. A backslash takes the meaning from what comes after it.
-fn fields(line: &str) -> Option<([String; 4], String)> {
-    let (mut fields, mut at) = ([const { String::new() }; 4], 0);
-    let mut password = String::new();
-    let mut letters = line.trim_end_matches(['\r', '\n']).chars();
-    while let Some(letter) = letters.next() {
-        let letter = match letter {
-            ':' if at < 4 => {
+/// Splits a line into four fields and the password. A backslash escapes the next byte.
+fn fields(line: &[u8]) -> Option<([Vec<u8>; 4], Vec<u8>)> {
+    let mut fields = [const { Vec::new() }; 4];
+    let mut password = Vec::new();
+    let mut at = 0;
+    let mut bytes = line.iter().copied();
+    while let Some(byte) = bytes.next() {
+        let byte = match byte {
+            b':' if at < 4 => {
                 at += 1;
                 continue;
             }
-            '\\' => letters.next()?,
-            letter => letter,
+            b'\\' => bytes.next().unwrap_or(byte),
+            byte => byte,
         };
-        fields.get_mut(at).unwrap_or(&mut password).push(letter);
+        fields.get_mut(at).unwrap_or(&mut password).push(byte);
     }
     (at == 4).then_some((fields, password))
 }
@@ -61,8 +72,10 @@ mod tests {
     #[test]
     fn the_first_line_that_fits_counts() {
         let file = "# a:1:d:u:no\nhalf a line\na:1:d:u:one\n*:*:d:*:t\\:w\\\\o:x\r\nb\\:c:5432:*:u:three\n";
-        let file = Passwords(file.to_owned());
-        let password = |host, port, database| file.password(host, port, database, "u");
+        let file = Passwords(file.into());
+        let password = |host, port, database| {
+            String::from_utf8(file.password(host, port, database, "u")?).ok()
+        };
         assert_eq!(password("a", 1, "d").as_deref(), Some("one"));
         assert_eq!(password("z", 9, "d").as_deref(), Some("t:w\\o:x"));
         assert_eq!(password("b:c", 5432, "e").as_deref(), Some("three"));

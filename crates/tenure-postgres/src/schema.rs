@@ -131,6 +131,9 @@ fn unanswered(dial: &Dialer, error: StoreError) -> ConnectError {
         StoreError::Unavailable { why } => {
             ConnectError::Unavailable { store: dial.label.clone(), why }
         }
+        StoreError::Refused { why } if trouble::is_temporary(&why) => {
+            ConnectError::Unavailable { store: dial.label.clone(), why }
+        }
         error => dial.unusable(error.to_string()),
     }
 }

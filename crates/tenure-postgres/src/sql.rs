@@ -11,10 +11,11 @@ pub(crate) const FORMAT: i32 = 1;
 const LINEAGE: &str = "(SELECT system_identifier::text FROM pg_control_system()) || '/' \
                        || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8)";
 
-/// The clock that judges, taken once; and what must hold for this transaction, set in it.
+/// Reads the clock once, and configures the transaction. Its commit must wait for the disk and for
+/// synchronous standbys, which `off` and `local` do not: a cut-off primary would go on renewing.
 const HERE: &str = "SELECT clock_timestamp() AS now, {lineage} AS lineage, \
                     set_config('lock_timeout', $1, true) AS lock_timeout, \
-                    CASE WHEN current_setting('synchronous_commit') = 'off' \
+                    CASE WHEN current_setting('synchronous_commit') IN ('off', 'local') \
                     THEN set_config('synchronous_commit', 'on', true) END AS durable";
 
 /// Notes a failover, and the longest lease that anybody asks for. After a failover nobody waits for

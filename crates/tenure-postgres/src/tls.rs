@@ -14,20 +14,30 @@ use rustls::{
     server::ParsedCertificate,
 };
 use tenure_core::backend::{Pem, pem};
+use tokio_postgres::config::SslNegotiation;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use crate::address::{Address, Roots, Trust};
+use crate::{
+    address::Address,
+    ssl_settings::{Roots, Trust},
+};
 
 /// What a connection is encrypted with.
 pub(crate) fn connector(address: &Address) -> Result<MakeRustlsConnect, String> {
     let provider = Arc::new(crypto::ring::default_provider());
+    let ssl = &address.ssl;
+    let versions = [(2, &rustls::version::TLS12), (3, &rustls::version::TLS13)].into_iter();
+    let allowed =
+        versions.filter_map(|(minor, version)| ssl.versions.contains(&minor).then_some(version));
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
-        .with_safe_default_protocol_versions()
-        .map_err(|error| format!("TLS cannot be set up: {error}"))?;
-    let judge = match address.trust {
+        .with_protocol_versions(&allowed.collect::<Vec<_>>())
+        .map_err(
+            |_| "ssl_min_protocol_version and ssl_max_protocol_version must allow TLS 1.2 or 1.3",
+        )?;
+    let judge = match ssl.trust {
         Trust::Anything => Judge { issuers: None, trusted: Vec::new(), names: false, provider },
         trust => {
-            let (store, trusted) = roots(&address.roots)?;
+            let (store, trusted) = roots(&ssl.roots)?;
             let issuers =
                 WebPkiServerVerifier::builder_with_provider(Arc::new(store), Arc::clone(&provider))
                     .build()
@@ -38,7 +48,7 @@ pub(crate) fn connector(address: &Address) -> Result<MakeRustlsConnect, String> 
         }
     };
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(judge));
-    let config = match &address.identity {
+    let mut config = match &ssl.identity {
         None => builder.with_no_client_auth(),
         Some((certificate, key)) => {
             let certificates = certificates(&read(certificate, Pem::Certificates)?)?;
@@ -49,6 +59,11 @@ pub(crate) fn connector(address: &Address) -> Result<MakeRustlsConnect, String> 
                 .map_err(|error| format!("sslcert= and sslkey= cannot be used: {error}"))?
         }
     };
+    config.enable_sni = ssl.sni;
+    if address.config.get_ssl_negotiation() == SslNegotiation::Direct {
+        // The server closes a direct TLS connection that does not name the protocol.
+        config.alpn_protocols = vec![b"postgresql".to_vec()];
+    }
     Ok(MakeRustlsConnect::new(config))
 }
 

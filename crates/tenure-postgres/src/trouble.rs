@@ -1,6 +1,7 @@
 //! What the server or the way to it says, in words that help.
 
 use core::error::Error as _;
+use std::io;
 
 use tenure_core::backend::{ConnectError, StoreError};
 use tokio_postgres::{Error, error::SqlState};
@@ -70,7 +71,9 @@ pub(crate) fn of_statement(error: &Error) -> StoreError {
     }
     let hint = match code {
         _ if why.contains(NO_TIMELINE) => AURORA,
-        code if is_standby(code) => STANDBY,
+        code if is_standby(code) => {
+            return StoreError::Unavailable { why: format!("{why}; {STANDBY}") };
+        }
         code if *code == SqlState::LOCK_NOT_AVAILABLE => {
             "another transaction holds a lock on the row or the table: see pg_locks"
         }
@@ -97,14 +100,7 @@ pub(crate) fn of_connecting(error: &Error, store: String) -> ConnectError {
                 format!("what answers there is not PostgreSQL ({why}); look at host and port");
             return ConnectError::Unusable { store, why };
         }
-        if why.contains("password missing") {
-            let why = String::from(
-                "it wants a password, and there is none: write it into the URL \
-                 (postgres://user:password@host), or set PGPASSWORD or ~/.pgpass",
-            );
-            return ConnectError::Unusable { store, why };
-        }
-        if is_about_tls(&why) {
+        if is_about_tls(&why) && !is_disconnect(error) {
             let why = format!("{why}{}", about_certificate(&why));
             return ConnectError::Unusable { store, why };
         }
@@ -119,16 +115,29 @@ pub(crate) fn of_connecting(error: &Error, store: String) -> ConnectError {
     }
 }
 
-/// What several servers of one URL said: what an operator must mend comes first, then what may
-/// pass, such as a primary that is away while its standby was not promoted yet.
+/// Whether the connection broke, as it does in the middle of a handshake when the server stops.
+fn is_disconnect(error: &Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, TimedOut, UnexpectedEof};
+    let kinds = [BrokenPipe, ConnectionAborted, ConnectionReset, TimedOut, UnexpectedEof];
+    let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
+    cause.is_some_and(|cause| kinds.contains(&cause.kind()))
+}
+
+/// Whether the text of a refusal ([`chain`]) names an SQLSTATE that passes by itself: a conflict,
+/// a lack of resources, a lock or a timeout.
+pub(crate) fn is_temporary(why: &str) -> bool {
+    ["(40", "(53", "(55P03)", "(57"].iter().any(|code| why.contains(code))
+}
+
+/// The most useful of the errors of several servers: first what an operator must fix, and last a
+/// standby, which is in no trouble itself.
 pub(crate) fn of_all(failures: &[ConnectError]) -> Option<ConnectError> {
-    let is_final = |error: &&ConnectError| match error {
-        ConnectError::Unusable { why, .. } => !why.contains(STANDBY),
-        _ => false,
+    let rank = |error: &&ConnectError| match error {
+        ConnectError::Unavailable { why, .. } if why.contains(STANDBY) => 2,
+        ConnectError::Unavailable { .. } => 1,
+        _ => 0,
     };
-    let passes = |error: &&ConnectError| matches!(error, ConnectError::Unavailable { .. });
-    let first = failures.iter().find(is_final).or_else(|| failures.iter().find(passes));
-    first.or(failures.first()).cloned()
+    failures.iter().min_by_key(rank).cloned()
 }
 
 /// What to do about a certificate that libpq would have taken.
@@ -150,9 +159,9 @@ const AURORA: &str = "without that it does not say which branch of its history t
      failover would go unnoticed. On Aurora set rds.logical_replication to 1 in the parameter group \
      of the cluster, and restart it";
 
-/// Why a server that only follows another one is refused.
-pub(crate) const STANDBY: &str = "this server is in recovery or read-only, so it can grant \
-     nothing: name the primary, or all hosts (postgres://a,b/db), of which the primary is taken";
+/// Why a standby cannot be used.
+pub(crate) const STANDBY: &str = "this server is in recovery or read-only. Unless a switchover is \
+     in progress, the URL lacks the primary: name all hosts, as in postgres://a,b/db";
 
 fn advice(code: &SqlState) -> Option<&'static str> {
     let known = [

@@ -12,6 +12,7 @@ use std::{
 use tenure::{Elector, Error};
 use tenure_testkit::{
     PATIENCE,
+    proxy::Proxy,
     servers::{Certificate, Postgres, Server, free_port},
 };
 
@@ -105,6 +106,9 @@ async fn postgres_over_tls() {
     leads(&url("127.0.0.1", "sslmode=require")).await;
     let stranger = refused(&url("localhost", "sslmode=verify-full")).await;
     assert!(stranger.to_lowercase().contains("certificate"), "{stranger}");
+    let system = refused(&url("localhost", "sslrootcert=system")).await;
+    assert!(system.to_lowercase().contains("certificate"), "{system}");
+    leads(&url("localhost", "ssl=true&ssl_max_protocol_version=TLSv1.2&sslsni=0")).await;
     let _elector = connect(&url("127.0.0.1", "sslmode=require")).await.expect("an elector");
     let used = "SELECT count(*) > 0 FROM pg_stat_ssl WHERE ssl";
     assert_eq!(server.sql(used).expect("an answer"), "t", "nothing is encrypted");
@@ -140,6 +144,38 @@ async fn postgres_with_a_certificate_of_its_own_kind() {
         let url = url(more).replace("localhost", "127.0.0.1");
         connect(&url).await.unwrap_or_else(|error| panic!("{rule} {more}: {error}"));
     }
+}
+
+/// No PostgreSQL at hand has both TLS and version 17. So HAProxy ends the TLS, and insists on ALPN as
+/// such a server does.
+#[tokio::test]
+async fn postgres_with_direct_tls_and_a_handshake_that_is_cut() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let certificate = Certificate::make(dir.path(), "DNS:localhost").expect("a certificate");
+    std::fs::copy(&certificate.key, dir.path().join("cert.pem.key")).expect("a copy");
+    let server = Postgres::start(&[]).expect("PostgreSQL");
+    let port = free_port().expect("a port");
+    let config = format!(
+        "listen direct\n bind 127.0.0.1:{port} ssl crt cert.pem alpn postgresql\n \
+         tcp-request content reject unless {{ ssl_fc_alpn -m str postgresql }}\n \
+         server db 127.0.0.1:{}\n",
+        server.port()
+    );
+    std::fs::write(dir.path().join("haproxy.cfg"), config).expect("a file");
+    let mut command = Command::new("haproxy");
+    command.args(["-db", "-f", "haproxy.cfg"]).current_dir(&dir);
+    let mut haproxy =
+        Server::start(&mut command, "haproxy", &dir.path().join("log")).expect("HAProxy");
+    haproxy.wait_for_port(port).expect("HAProxy");
+    let url =
+        format!("postgres://postgres@127.0.0.1:{port}/postgres?ssl=true&sslnegotiation=direct");
+    leads(&url).await;
+
+    // As when the server stops at that moment: no reason to give up.
+    let proxy = Proxy::before(port).expect("a proxy");
+    proxy.cut_in_the_middle(100);
+    let error = connect(&proxy.url(&url, port)).await.map(drop).expect_err("no handshake");
+    assert!(error.is_retryable(), "{error}");
 }
 
 /// A server that encrypts. It reads a key that is its user's alone.

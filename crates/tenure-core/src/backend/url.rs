@@ -375,7 +375,7 @@ impl StoreUrl {
             None => (None, head),
         };
         let (mut place, mut query, mut fragment) = (place, query, "");
-        if scheme.contains("redis") {
+        if scheme.contains("redis") || scheme.starts_with("valkey+") {
             if let Some((before, behind)) = place.split_once('#') {
                 (place, fragment) = (before, behind);
             } else if let Some((before, behind)) = query.split_once('#') {
@@ -458,7 +458,9 @@ fn host(scheme: &str, text: &str) -> Option<Host> {
     let is_socket = scheme.starts_with("postgres") && name.starts_with('/');
     let fine = |c: char| c.is_alphanumeric() || "._-".contains(c);
     let fits = is_socket || text.starts_with('[') || name.chars().all(fine);
-    (fits && !name.is_empty()).then_some(Host { name, port })
+    // libpq takes a port without a host for the local socket: postgres://:5433/app.
+    let is_local_port = scheme.starts_with("postgres") && port.is_some();
+    (fits && (is_local_port || !name.is_empty())).then_some(Host { name, port })
 }
 
 /// Bytes written as %XX become what they mean. A % without two digits behind it stays.

@@ -29,6 +29,11 @@ async fn every_form_leads_to_the_same_database() {
         ),
         format!("postgres:///postgres?host=127.0.0.1&port={port}&user=postgres"),
         format!("postgres:///postgres?port={port}&user=postgres"),
+        format!("postgres://postgres@:{port}/postgres"),
+        format!(
+            "postgres://postgres@127.0.0.1:{port}/postgres?keepalives_count=3&client_encoding=LATIN1\
+             &fallback_application_name=x&sslcompression=0&krbsrvname=x&connect_timeout="
+        ),
         format!("postgres://%2Ftmp:{port}/postgres?user=postgres"),
         format!("postgres://postgres@127.0.0.1:{port}/postgres?pgbouncer=true&connection_limit=1"),
     ] {
@@ -61,23 +66,58 @@ fn passwords_come_from_where_psql_has_them() {
         .expect("a file");
     std::fs::set_permissions(&file, PermissionsExt::from_mode(0o600)).expect("its mode");
     let url = server.url().replace("postgres@", "guarded@");
-    let (home, file) = (home.path().display().to_string(), file.display().to_string());
-    for (name, value) in [("PGPASSWORD", "a:b/c"), ("HOME", &home), ("PGPASSFILE", &file)] {
-        let mut candidate = Command::new(env!("CARGO_BIN_EXE_testkit-candidate"))
-            .args([&url, "e", name, "3000"])
-            .env("HOME", "/")
-            .env_remove("PGPASSWORD")
-            .env_remove("PGPASSFILE")
-            .env(name, value)
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("a candidate");
-        let said = BufReader::new(candidate.stdout.take().expect("its words"));
-        let leads = said.lines().map_while(Result::ok).any(|line| line.contains("elected"));
-        let _ = candidate.kill();
-        let _ = candidate.wait();
-        assert!(leads, "{name} holds no password for it");
+    let saved = |name: &str, bytes: &[u8], mode| {
+        let path = home.path().join(name);
+        std::fs::write(&path, bytes).expect("a file");
+        std::fs::set_permissions(&path, PermissionsExt::from_mode(mode)).expect("its mode");
+        path.display().to_string()
+    };
+    let line = "*:*:*:guarded:a\\:b/c\r\n";
+    let latin = saved("latin", &[b"# f\xfcr uns\n", line.as_bytes()].concat(), 0o600);
+    let wide: Vec<_> =
+        format!("\u{feff}{line}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let wide = saved("wide", &wide, 0o600);
+    let exposed = saved("exposed", line.as_bytes(), 0o644);
+    let other = saved("other", b"*:*:*:other:x", 0o600);
+    let directory = home.path().display().to_string();
+    let without_user = url.replace("guarded@", "");
+    for (url, variables) in [
+        (&url, vec![("PGPASSWORD", "a:b/c")]),
+        (&url, vec![("HOME", &directory), ("PGPASSWORD", "")]),
+        (&url, vec![("PGPASSFILE", &latin)]),
+        (&url, vec![("PGPASSFILE", &wide)]),
+        (&without_user, vec![("HOME", &directory), ("PGUSER", "guarded")]),
+    ] {
+        assert_eq!(connects_with(url, &variables), Ok(()), "{variables:?}");
     }
+    for (url, variable, value, cause) in [
+        (url.as_str(), "PGPASSFILE", exposed.as_str(), "chmod 600"),
+        (&url, "PGPASSFILE", &other, "has no line for 127.0.0.1"),
+        (&url, "PGPASSFILE", "/missing", "/missing cannot be read"),
+        ("postgres://guarded@/postgres?port=1", "PGHOST", "127.0.0.1", "PGHOST=127.0.0.1 is set"),
+        (&url.replace("?sslmode=disable", ""), "PGSSLMODE", "require", "TLS"),
+    ] {
+        let why = connects_with(url, &[(variable, value)]).expect_err(variable);
+        assert!(why.contains(cause), "{variable}={value}: {why}");
+    }
+}
+
+/// Whether a candidate with only these variables connects, or what it prints otherwise.
+fn connects_with(url: &str, variables: &[(&str, &str)]) -> Result<(), String> {
+    let mut candidate = Command::new(env!("CARGO_BIN_EXE_testkit-candidate"))
+        .args([url, "e", "c", "3000"])
+        .env_clear()
+        .env("HOME", "/")
+        .envs(variables.iter().copied())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("a candidate");
+    let mut lines = BufReader::new(candidate.stdout.take().expect("its output")).lines();
+    let is_connected = lines.next().is_some();
+    let _ = candidate.kill();
+    let errors = candidate.wait_with_output().expect("its end").stderr;
+    if is_connected { Ok(()) } else { Err(String::from_utf8_lossy(&errors).into_owned()) }
 }
 
 /// PostgreSQL 18 beside Debian's.

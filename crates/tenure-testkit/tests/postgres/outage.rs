@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use tenure_testkit::assert_safe;
 
+use tenure_testkit::suite::{Store, a_silent_store_has_no_known_leader};
+
 use super::{TTL, candidate, connected, server};
 
 /// Waits until the holder's lease was renewed after this moment of the server's clock.
@@ -193,4 +195,34 @@ async fn a_named_successor_goes_first() {
     two.elected().await.expect("leadership").resign();
     assert!(begun.elapsed() > TTL / 4, "nobody waited for the successor");
     assert!(begun.elapsed() < TTL * 2, "it took {:?} of {TTL:?}", begun.elapsed());
+}
+
+/// Regression: with `local`, a primary without its synchronous standby went on renewing.
+#[test]
+fn an_old_primary_renews_nothing_whatever_synchronous_commit_says() {
+    let old = server();
+    let new = old.standby().expect("a standby");
+    old.sql("ALTER SYSTEM SET synchronous_standby_names = '*'").expect("a setting");
+    old.sql("SELECT pg_reload_conf()").expect("a reload");
+    let leaders = ["off", "local", "remote_write", "on", "remote_apply"].map(|setting| {
+        let url = format!("{}&options=-c%20synchronous_commit%3D{setting}", old.url());
+        let leader = candidate(&url, setting, setting, TTL * 2);
+        leader.says("elected");
+        leader
+    });
+    new.sql("SELECT pg_promote()").expect("a promotion");
+    let promoted = tenure_testkit::candidate::monotonic_nanos();
+    for leader in leaders {
+        let acted = Duration::from_nanos(leader.says("lost").acted_ns.saturating_sub(promoted));
+        assert_safe!(acted < TTL * 2, "{} acted {acted:?} after the promotion", leader.id());
+    }
+}
+
+#[test]
+fn a_frozen_server_has_no_known_leader() {
+    let server = server();
+    let store = Store { url: server.url(), ttl: TTL, expires: true, shared: true };
+    a_silent_store_has_no_known_leader(&store, |signal| {
+        if signal == rustix::process::Signal::STOP { server.freeze() } else { server.thaw() }
+    });
 }

@@ -130,13 +130,21 @@ async fn users_that_are_not_let_in() {
 async fn a_standby_and_a_server_that_is_none() {
     let server = server();
     let standby = server.standby().unwrap_or_else(|error| panic!("{error}"));
-    says(&why(&standby.url()).await, false, &["recovery", "primary", "a,b"]);
+    // In a switchover, all servers are standbys or read-only for a while.
+    says(&why(&standby.url()).await, true, &["recovery", "primary", "a,b"]);
     // Named together, the primary is found.
     let hosts = format!("127.0.0.1:{},127.0.0.1:{}", standby.port(), server.port());
     let both = format!("postgres://postgres@{hosts}/postgres?sslmode=disable");
     let elector = Elector::builder().ttl(TTL).connect(&both).await;
     elector.unwrap_or_else(|error| panic!("{error}")).close();
 
+    server.sql("ALTER SYSTEM SET default_transaction_read_only = on").expect("a setting");
+    server.sql("SELECT pg_reload_conf()").expect("a reload");
+    while server.sql("SHOW default_transaction_read_only").expect("a setting") != "on" {}
+    says(&why(&both).await, true, &["read-only"]);
+
+    // A server has no socket while it restarts.
+    says(&why("postgres:///d?port=1").await, true, &["names no host", "socket"]);
     let gone = format!(
         "postgres://u@127.0.0.1:{}/d",
         tenure_testkit::servers::free_port().expect("a port")
@@ -160,7 +168,6 @@ async fn a_standby_and_a_server_that_is_none() {
 #[tokio::test]
 async fn urls_that_make_no_sense() {
     for (url, words) in [
-        ("postgres:///d?port=1", vec!["names no host", "socket"]),
         ("postgres://u@h/d?sslmode=maybe", vec!["sslmode", "verify-full"]),
         ("postgres://u@h/d?table=a;b", vec!["is no name", "small letters"]),
         ("postgres://u@h/d?colour=red", vec!["colour"]),

@@ -1,0 +1,155 @@
+//! libpq's `ssl*` parameters.
+
+use std::path::PathBuf;
+
+use tokio_postgres::config::SslMode;
+
+use crate::environment::Environment;
+
+/// The values of `ssl_min_protocol_version`, in the order of their minor versions.
+const VERSIONS: [&str; 4] = ["TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"];
+
+/// How the server's certificate is verified.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Trust {
+    /// Not at all, as libpq does for `prefer` and `require`.
+    Anything,
+    /// By its issuer.
+    Issuer,
+    /// By its issuer and its host name.
+    Host,
+}
+
+/// Where the trusted certificates are.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Roots {
+    System,
+    File(PathBuf),
+}
+
+/// The parameters as they were given.
+#[derive(Default)]
+pub(crate) struct SslParameters {
+    mode: Option<(&'static [SslMode], Trust)>,
+    roots: Option<Roots>,
+    cert: Option<PathBuf>,
+    key: Option<PathBuf>,
+    no_cert: bool,
+    no_sni: bool,
+    min_version: Option<usize>,
+    max_version: Option<usize>,
+}
+
+/// How connections are encrypted, with libpq's defaults applied.
+#[derive(Debug, Clone)]
+pub(crate) struct SslSettings {
+    /// The modes to try, in order.
+    pub(crate) modes: &'static [SslMode],
+    pub(crate) trust: Trust,
+    pub(crate) roots: Roots,
+    /// The client certificate and its key.
+    pub(crate) identity: Option<(PathBuf, PathBuf)>,
+    pub(crate) sni: bool,
+    /// The allowed minor versions of TLS 1.
+    pub(crate) versions: core::ops::RangeInclusive<usize>,
+}
+
+impl SslParameters {
+    pub(crate) fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
+        let version = || {
+            let minor = VERSIONS.iter().position(|version| version.eq_ignore_ascii_case(value));
+            minor.ok_or_else(|| format!("{name}= must be one of {}", VERSIONS.join(", ")))
+        };
+        match (name, value) {
+            ("sslmode", _) => self.mode = Some(mode(value)?),
+            ("sslrootcert", "system") => self.roots = Some(Roots::System),
+            ("sslrootcert", _) => self.roots = Some(Roots::File(file(name, value)?)),
+            ("sslcert", _) => self.cert = Some(file(name, value)?),
+            ("sslkey", _) => self.key = Some(file(name, value)?),
+            ("sslcertmode", "allow" | "disable") => self.no_cert = value == "disable",
+            ("sslsni", _) => self.no_sni = value != "1",
+            ("ssl_min_protocol_version", _) => self.min_version = Some(version()?),
+            ("ssl_max_protocol_version", _) => self.max_version = Some(version()?),
+            // Compression is only a request. A key that needs the password is refused when read.
+            ("sslcompression" | "sslpassword", _) => {}
+            _ => return Err(unsupported(name)),
+        }
+        Ok(())
+    }
+
+    pub(crate) fn resolve(self, environment: &Environment) -> Result<SslSettings, String> {
+        let is_system = self.roots == Some(Roots::System);
+        let roots = self.roots.or_else(|| environment.default_file("root.crt").map(Roots::File));
+        let (modes, mut trust) = match self.mode {
+            Some((modes, _)) if is_system && modes.len() > 1 => {
+                return Err(String::from(
+                    "sslrootcert=system (or PGSSLROOTCERT) would verify nothing with sslmode=allow \
+                     or prefer: use sslmode=verify-full",
+                ));
+            }
+            Some(given) => given,
+            None if is_system => mode("verify-full")?,
+            None => mode("prefer")?,
+        };
+        if modes == [SslMode::Require] && trust == Trust::Anything && roots.is_some() {
+            trust = Trust::Issuer;
+        }
+        if let Some(path) =
+            environment.default_file("root.crl").filter(|_| trust != Trust::Anything)
+        {
+            return Err(format!(
+                "{} exists, but Tenure cannot check revocation lists",
+                path.display()
+            ));
+        }
+        let default_cert = environment.default_file("postgresql.crt");
+        let default_key = environment.default_file("postgresql.key");
+        let is_given = self.cert.is_some() || self.key.is_some();
+        let identity = self.cert.or(default_cert).zip(self.key.or(default_key));
+        if is_given && identity.is_none() {
+            return Err(String::from(
+                "sslcert= and sslkey= (or PGSSLCERT and PGSSLKEY) are given together or not at all",
+            ));
+        }
+        Ok(SslSettings {
+            modes,
+            trust,
+            roots: roots.unwrap_or(Roots::System),
+            identity: identity.filter(|_| !self.no_cert),
+            sni: !self.no_sni,
+            versions: self.min_version.unwrap_or(0)..=self.max_version.unwrap_or(VERSIONS.len()),
+        })
+    }
+}
+
+fn mode(value: &str) -> Result<(&'static [SslMode], Trust), String> {
+    use SslMode::{Disable, Prefer, Require};
+    Ok(match value {
+        "disable" => (&[Disable], Trust::Anything),
+        "allow" => (&[Disable, Require], Trust::Anything),
+        "prefer" => (&[Prefer, Disable], Trust::Anything),
+        "require" => (&[Require], Trust::Anything),
+        "verify-ca" => (&[Require], Trust::Issuer),
+        "verify-full" => (&[Require], Trust::Host),
+        _ => {
+            return Err(String::from(
+                "sslmode= must be disable, allow, prefer, require, verify-ca or verify-full",
+            ));
+        }
+    })
+}
+
+/// The path of a certificate or key. The URL of an sqlx pool has `file: ` before the path, or the
+/// contents in its place.
+fn file(name: &str, value: &str) -> Result<PathBuf, String> {
+    if value.contains("-----BEGIN") {
+        return Err(format!("{name}= takes the path of a file, not its contents"));
+    }
+    let path = value.strip_prefix("file:").and_then(|path| path.strip_prefix([' ', '+']));
+    Ok(PathBuf::from(path.unwrap_or(value)))
+}
+
+/// The error for a parameter of libpq that Tenure cannot honour. Its value may be a secret.
+pub(crate) fn unsupported(name: &str) -> String {
+    format!("Tenure does not support this use of {name}=")
+}
