@@ -2,8 +2,8 @@
 -- KEYS: witness, lease, record, next, longest
 -- ARGV: server, process, session, candidate, value, ttl in ms, floor of the token, channel, the
 -- longest lease of any candidate, and the longest that this one has seen, in ms
--- Gives {'moved', server}, {'quiet', ms}, {'shorter', ms}, or {'stands', now, token, lease, again
--- in ms}.
+-- Gives {'moved', server}, {'quiet', ms}, {'shorter', ms}, {'evicts', policy}, or
+-- {'stands', now, token, lease, again in ms}.
 local witness, lease_key, record_key, next_key = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
 local longest_key, longest = KEYS[5], tonumber(ARGV[9])
 local day = 86400000
@@ -62,6 +62,12 @@ else
   local others = expects_too_little()
   if others then return { 'shorter', others } end
   if wait > 0 then return { 'stands', now, last or false, false, wait } end
+  -- CONFIG SET can turn eviction on at any time. The lease may then be missing while its holder works.
+  local memory = redis.call('INFO', 'memory')
+  local policy = string.match(memory, 'maxmemory_policy:([%w-]+)')
+  if string.match(memory, '\nmaxmemory:[1-9]') and policy ~= 'noeviction' then
+    return { 'evicts', policy or '' }
+  end
   local reserved = redis.call('GET', next_key)
   if reserved and reserved ~= candidate then
     -- It is kept for a quarter of a lease.

@@ -1,20 +1,20 @@
--- Shared by the scripts that grant: put in front of them when they are loaded.
+-- The prelude of the scripts that only a primary may run.
 
 -- Redis 5 and 6 replicate what a script does, not the script, only when asked to.
 if redis.replicate_commands then redis.replicate_commands() end
+
+-- A replica takes writes with replica-read-only no, and its reads may be stale.
+local replication = redis.call('INFO', 'replication')
+if (string.match(replication, 'role:([%w-]+)') or 'master') ~= 'master' then
+  return redis.error_reply('READONLY this server is not a primary')
+end
 
 -- Names this start of this server as a primary. A restart changes the run id; a promotion, of
 -- whatever server, changes the replication id. Empty when it does not tell.
 local function server()
   local run = string.match(redis.call('INFO', 'server'), 'run_id:(%w+)')
   if not run then return '' end
-  local replication = redis.call('INFO', 'replication')
-  local name = run .. '-' .. (string.match(replication, 'master_replid:(%w+)') or '')
-  -- A replica refuses writes by itself. One that takes them beside its primary grants nothing:
-  -- this is not the name of any primary.
-  local role = string.match(replication, 'role:([%w-]+)')
-  if role == 'master' or role == 'slave' then return name end
-  return name .. '-' .. (role or '')
+  return run .. '-' .. (string.match(replication, 'master_replid:(%w+)') or '')
 end
 
 -- The server's wall clock in microseconds.

@@ -10,7 +10,7 @@ const SHORTEST: Duration = Duration::from_millis(100);
 /// From the end of a lease until a waiter's own timer has asked for it.
 const DELAY: Duration = Duration::from_millis(50);
 
-pub(crate) fn of(deployment: &Deployment, longest: Duration) -> Capabilities {
+pub(crate) fn of(deployment: &Deployment, longest: Duration, has_pubsub: bool) -> Capabilities {
     let clock = format!(
         "no candidate has a lease of more than {longest:?} (longest= in the URL of all of them: for so \
          long nobody is elected once Redis may have lost its data), its wall clock is not set \
@@ -20,6 +20,10 @@ pub(crate) fn of(deployment: &Deployment, longest: Duration) -> Capabilities {
         Deployment::Server(_) => {
             "and there is one Redis at this address: a cut-off primary beside a promoted replica \
              would elect a second leader (redis+sentinel:// closes that)"
+        }
+        Deployment::Cluster(_) => {
+            "and every candidate names these nodes: then a failover is safe although Redis \
+             replicates asynchronously"
         }
         // Replication is asynchronous: a lease or its end may be missing on a promoted replica.
         // Nobody is elected there for a ttl, and nothing that the old primary grants is believed
@@ -39,7 +43,14 @@ pub(crate) fn of(deployment: &Deployment, longest: Duration) -> Capabilities {
             "Redis keeps its data, or its wall clock is not behind the last token: a token is at \
              least the time of its grant in microseconds",
         )),
-        pushed: Guarantee::Yes,
+        pushed: if has_pubsub {
+            Guarantee::Yes
+        } else {
+            Guarantee::No(String::from(
+                "this user may not publish and subscribe, so changes are found by polling. Grant \
+                 +@pubsub and the channels &{tenure}:*",
+            ))
+        },
         queue: false,
         transfer: true,
         pads_leases: false,

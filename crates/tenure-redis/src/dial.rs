@@ -14,13 +14,14 @@ use tokio::{
 };
 
 use crate::{
+    cluster::Cluster,
     door::Door,
     health::Health,
     keys::Keys,
-    location::{Address, Deployment, Location},
+    location::{Address, Deployment, Location, Login},
     scripts::Scripts,
     sentinel::Sentinels,
-    trouble::{Trouble, understood},
+    trouble::{Kind, Trouble, understood},
 };
 
 /// Between two knocks at a server that does not answer.
@@ -54,6 +55,8 @@ pub(crate) struct Dialer {
     scripts: Scripts,
     door: Arc<Door>,
     pub(crate) sentinels: Option<Arc<Sentinels>>,
+    /// Absent under Sentinel, and with the application's client, which has a fixed address.
+    cluster: Option<Cluster>,
     /// Longest wait for one answer.
     pub(crate) patience: Duration,
     connections: AtomicU64,
@@ -68,9 +71,17 @@ impl Dialer {
         scripts: Scripts,
         patience: Duration,
     ) -> Result<Self, Trouble> {
+        let nodes = match &location.deployment {
+            Deployment::Server(address) if client.is_none() => Some(core::slice::from_ref(address)),
+            Deployment::Cluster(nodes) => Some(nodes.as_slice()),
+            _ => None,
+        };
         let door = Arc::new(Door::new(location.tls.as_ref(), client, patience)?);
+        let cluster = nodes.map(|nodes| {
+            Cluster::new(nodes, Arc::clone(&door), location.login.clone(), keys.witness(), patience)
+        });
         let sentinels = match &location.deployment {
-            Deployment::Server(_) => None,
+            Deployment::Server(_) | Deployment::Cluster(_) => None,
             Deployment::Sentinels { at, name } => {
                 let logins = (location.sentinel_login.clone(), location.login.clone());
                 Some(Arc::new(Sentinels::new(
@@ -83,17 +94,37 @@ impl Dialer {
             }
         };
         let connections = AtomicU64::new(0);
-        Ok(Self { location, keys, scripts, door, sentinels, patience, connections })
+        Ok(Self { location, keys, scripts, door, sentinels, cluster, patience, connections })
     }
 
     /// Connects to the primary of this moment.
     pub(crate) async fn dial(&self) -> Result<Connection, Trouble> {
-        let address = match (&self.location.deployment, &self.sentinels) {
-            (Deployment::Server(address), _) => address.clone(),
-            (_, Some(sentinels)) => sentinels.primary().await?,
-            (_, None) => return Err(Trouble::unusable("no sentinels are known")),
+        if let Deployment::Server(address) = &self.location.deployment {
+            match self.dial_at(address.clone()).await {
+                Err(trouble) if trouble.kind == Kind::Redirected && self.cluster.is_some() => {}
+                result => return result,
+            }
+        }
+        let address = match (&self.sentinels, &self.cluster) {
+            (Some(sentinels), _) => sentinels.primary().await?,
+            (_, Some(cluster)) => cluster.owner().await?,
+            (None, None) => return Err(Trouble::unusable("the URL names no server")),
         };
         self.dial_at(address).await
+    }
+
+    /// Whether the next attempt to connect begins at this address, whatever has happened.
+    pub(crate) fn is_fixed(&self, address: &Address) -> bool {
+        matches!(&self.location.deployment, Deployment::Server(fixed) if fixed == address)
+    }
+
+    /// Checks that a majority of the sentinels or Cluster nodes still names this server.
+    pub(crate) async fn confirm(&self, live: &Connection) -> Result<(), Trouble> {
+        match (&self.sentinels, &self.cluster) {
+            (Some(sentinels), _) => sentinels.confirm(&live.address).await,
+            (_, Some(cluster)) => cluster.confirm(&live.address, live.health.run_id()).await,
+            (None, None) => Ok(()),
+        }
     }
 
     /// Returns when anything comes back from this server; false when nothing has for a while. The kernel repeats a
@@ -127,19 +158,26 @@ impl Dialer {
 
     async fn greet(&self, address: Address) -> Result<Connection, Trouble> {
         let trouble = |error| understood(&error).0;
-        let login = self.location.login.as_ref();
-        // `redis://WORD@host`: redis-cli takes the word for a password, other clients for a user
-        // without one.
-        let ways = match login {
-            Some(login) if login.is_one_word => vec![Some(login), None],
-            login => vec![login],
-        };
-        let entered = self.door.enter(&address, &ways, self.location.database).await;
-        let (client, mut connection) = entered.map_err(trouble)?;
+        let logins = Login::attempts(self.location.login.as_ref());
+        let entered = self.door.enter(&address, &logins, self.location.database).await;
+        let (client, mut connection) = entered.map_err(|error| {
+            let mut trouble = trouble(error);
+            if self.location.tls.is_some() && trouble.why.contains("in time") {
+                // A port without TLS waits for the rest of what it takes for a command.
+                trouble
+                    .why
+                    .push_str("; if that port has no TLS, use redis:// instead of rediss://");
+            }
+            trouble
+        })?;
         let info: String =
             redis::cmd("INFO").query_async(&mut connection).await.map_err(trouble)?;
         let health = Health::read(&info);
         health.check()?;
+        // Before the hello, which starts the wait for the leases of the former owner.
+        if let Some(cluster) = &self.cluster {
+            cluster.confirm(&address, health.run_id()).await?;
+        }
         let mut hello = self.scripts.hello.prepare_invoke();
         hello.key(self.keys.witness());
         let said: Vec<String> = hello.invoke_async(&mut connection).await.map_err(trouble)?;

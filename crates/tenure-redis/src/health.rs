@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::trouble::Trouble;
+use crate::trouble::{Kind, REDIRECTED, Trouble};
 
 /// The answer to `INFO`.
 #[derive(Debug, Clone, Default)]
@@ -26,6 +26,15 @@ impl Health {
         self.get("redis_version")
     }
 
+    /// Identifies this start of the server, whatever its address and role.
+    pub(crate) fn run_id(&self) -> &str {
+        self.get("run_id")
+    }
+
+    pub(crate) fn is_in_cluster(&self) -> bool {
+        self.number("cluster_enabled") != 0
+    }
+
     /// Refuses what would lose leases, or is not what it should be.
     pub(crate) fn check(&self) -> Result<(), Trouble> {
         // Valkey calls it by the second name.
@@ -40,10 +49,13 @@ impl Health {
             ));
         }
         if self.number("loading") != 0 {
-            return Err(Trouble::not_now("Redis has just been started and loads its data"));
+            return Err(Trouble::failover("Redis has just been started and loads its data"));
+        }
+        if self.get("role") == "slave" && self.is_in_cluster() {
+            return Err(Trouble { kind: Kind::Redirected, why: String::from(REDIRECTED) });
         }
         if self.get("role") == "slave" {
-            return Err(Trouble::not_now(format!(
+            return Err(Trouble::failover(format!(
                 "this Redis is a replica of {}:{}. Name the primary, or let the sentinels find \
                  it: redis+sentinel://host:port,host:port/name",
                 self.get("master_host"),
@@ -58,16 +70,24 @@ impl Health {
                 self.get("role")
             )));
         }
+        self.check_eviction()
+    }
+
+    pub(crate) fn check_eviction(&self) -> Result<(), Trouble> {
         let policy = self.get("maxmemory_policy");
         if self.number("maxmemory") > 0 && policy != "noeviction" {
-            return Err(Trouble::unusable(format!(
-                "maxmemory-policy is {policy}: when Redis is full it would throw leases away, and \
-                 two candidates would lead. Set it to noeviction, or give the elections a Redis \
-                 of their own"
-            )));
+            return Err(evicts(policy));
         }
         Ok(())
     }
+}
+
+/// The error for a server that has a memory limit and this eviction policy.
+pub(crate) fn evicts(policy: &str) -> Trouble {
+    Trouble::unusable(format!(
+        "maxmemory is set and maxmemory-policy is {policy}: a full Redis evicts leases, and two \
+         candidates could lead. Set it to noeviction, or give the elections a Redis of their own"
+    ))
 }
 
 #[cfg(test)]

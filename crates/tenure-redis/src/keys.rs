@@ -76,6 +76,11 @@ impl Keys {
         format!("{}{election}", self.channels)
     }
 
+    /// A channel that belongs to no election.
+    pub(crate) fn unused_channel(&self) -> &str {
+        &self.channels
+    }
+
     /// The election of a channel.
     pub(crate) fn election(&self, channel: &str) -> Option<ElectionName> {
         ElectionName::new(channel.strip_prefix(&self.channels)?).ok()

@@ -1,10 +1,11 @@
-//! Elections on Redis, alone or under Sentinel. `docs/stores/redis.md` says what holds, and
+//! Elections on Redis, alone, under Sentinel or in a Cluster. `docs/stores/redis.md` says what holds, and
 //! `internals/stores.md` what the store keeps.
 //!
 //! One Lua script for each transition (`scripts/`), one multiplexed connection, one connection
 //! for hints.
 
 mod capabilities;
+mod cluster;
 mod dial;
 mod door;
 mod health;
@@ -100,12 +101,14 @@ async fn open(
     let (link, live) = linked.map_err(|trouble| trouble.of_connect(&store))?;
     let link = Arc::new(link);
     tracing::debug!(%store, version = live.health.version(), "connected");
+    let probe = link.call(&live, &scripts.pubsub.arg(keys.unused_channel())).await;
+    let has_pubsub = probe != Ok(redis::Value::Int(0));
     Ok(Arc::new(Store {
         hints: Hints::new(Arc::clone(&link), keys.clone()),
         link,
         keys,
         scripts,
-        capabilities: capabilities::of(&deployment, longest),
+        capabilities: capabilities::of(&deployment, longest, has_pubsub),
         longest,
         memory: Mutex::new(Memory::default()),
     }))

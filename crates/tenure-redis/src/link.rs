@@ -157,11 +157,9 @@ impl Link {
         }
     }
 
-    /// Whether what this server has just granted may be believed: a majority of the sentinels
-    /// must still name it.
+    /// Checks that what this server has just granted counts: see [`Dialer::confirm`].
     pub(crate) async fn confirm(&self, live: &Connection) -> Result<(), StoreError> {
-        let Some(sentinels) = &self.dialer.sentinels else { return Ok(()) };
-        sentinels.confirm(&live.address).await.map_err(|trouble| self.doubt(live, trouble))
+        self.dialer.confirm(live).await.map_err(|trouble| self.doubt(live, trouble))
     }
 }
 
@@ -187,8 +185,8 @@ async fn supervise(
         tell.send_replace(State::Away(trouble));
         let mut pause = PAUSES.0;
         let live = loop {
-            // Sentinels may name another server at any moment.
-            if dialer.sentinels.is_none() && !Dialer::knock(&address).await {
+            // Sentinels and Cluster nodes may name another server at any moment.
+            if dialer.is_fixed(&address) && !Dialer::knock(&address).await {
                 continue;
             }
             match dialer.dial().await {

@@ -46,6 +46,17 @@ pub(crate) struct Login {
     pub(crate) is_one_word: bool,
 }
 
+impl Login {
+    /// The logins to try, in order. In `redis://WORD@host`, redis-cli takes the word for a
+    /// password, and other clients for a user without one.
+    pub(crate) fn attempts(login: Option<&Self>) -> Vec<Option<&Self>> {
+        match login {
+            Some(login) if login.is_one_word => vec![Some(login), None],
+            login => vec![login],
+        }
+    }
+}
+
 /// What TLS needs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Files {
@@ -55,10 +66,11 @@ pub(crate) struct Files {
     pub(crate) identity: Option<(PathBuf, PathBuf)>,
 }
 
-/// One server, or a primary that sentinels name.
+/// One server, several nodes of a Redis Cluster, or a primary that sentinels name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Deployment {
     Server(Address),
+    Cluster(Vec<Address>),
     Sentinels { at: Vec<Address>, name: String },
 }
 
@@ -66,6 +78,10 @@ impl fmt::Display for Deployment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Server(address) => write!(f, "Redis at {address}"),
+            Self::Cluster(nodes) => {
+                let nodes: Vec<_> = nodes.iter().map(Address::to_string).collect();
+                write!(f, "the Redis Cluster at {}", nodes.join(","))
+            }
             Self::Sentinels { at, name } => {
                 let at: Vec<_> = at.iter().map(Address::to_string).collect();
                 write!(f, "Redis {name:?} of the sentinels at {}", at.join(","))
@@ -96,9 +112,10 @@ impl Location {
 
 fn parse(parts: Parts) -> Result<Location, String> {
     let Parts { scheme, login, hosts, path, fragment, settings } = parts;
-    let is_encrypted = scheme.starts_with("rediss") || scheme == "valkeys";
+    let scheme = scheme.replacen("valkey", "redis", 1);
+    let is_encrypted = scheme.starts_with("rediss");
     let (deployment, database) = match scheme.as_str() {
-        "redis" | "rediss" | "valkey" | "valkeys" => (Deployment::Server(server(&hosts)?), path),
+        "redis" | "rediss" => (servers(&hosts), path),
         "unix" | "redis+unix" | "redis+socket" | "redis-socket" => {
             let host = format!("/{path}");
             if path.is_empty() || !hosts.is_empty() {
@@ -223,13 +240,10 @@ impl Location {
     }
 }
 
-fn server(hosts: &[Host]) -> Result<Address, String> {
+fn servers(hosts: &[Host]) -> Deployment {
     match hosts {
-        [host] => Ok(address(host, REDIS_PORT)),
-        _ => Err(String::from(
-            "it names several servers; under Sentinel use \
-             redis+sentinel://host:port,host:port/name, otherwise name the primary",
-        )),
+        [host] => Deployment::Server(address(host, REDIS_PORT)),
+        _ => Deployment::Cluster(hosts.iter().map(|host| address(host, REDIS_PORT)).collect()),
     }
 }
 
@@ -308,6 +322,8 @@ mod tests {
             ("redis+sentinel://a:1,b/mymaster/2", false),
             ("redis-sentinel://a:1,b/2#mymaster", false),
             ("rediss+sentinel://a:1,b/mymaster?db=2", true),
+            ("valkey+sentinel://a:1,b/mymaster/2", false),
+            ("valkeys+sentinel://a:1,b/mymaster/2", true),
         ] {
             let sentinels = parsed(url);
             assert_eq!((sentinels.deployment, sentinels.database), (named.clone(), 2), "{url}");
@@ -322,7 +338,6 @@ mod tests {
         for url in [
             "redis://u:hunter2@h:x",
             "redis://u:hunter2@h/abc",
-            "redis://u:hunter2@a,b",
             "redis://u:hunter2@h?prefix={}",
             "redis://u:hunter2@h?password=hunter2",
             "redis://u:hunter2@h?ca=hunter2",

@@ -37,6 +37,8 @@ pub(crate) enum Verdict<T> {
     Quiet,
     /// Others have longer leases than the asker knows of.
     Shorter(Duration),
+    /// The server may evict keys, with this policy.
+    Evicts(String),
     Done(T),
 }
 
@@ -61,6 +63,9 @@ pub(crate) fn acquired(value: Value) -> Result<Verdict<ElectionState>, RedisErro
     match String::from_redis_value(first)?.as_str() {
         "moved" => Ok(Verdict::Moved),
         "quiet" => Ok(Verdict::Quiet),
+        "evicts" => {
+            Ok(Verdict::Evicts(String::from_redis_value(parts.pop().unwrap_or(Value::Nil))?))
+        }
         "shorter" => {
             let millis = u64::from_redis_value(parts.pop().unwrap_or(Value::Nil))?;
             Ok(Verdict::Shorter(Duration::from_millis(millis)))

@@ -2,7 +2,7 @@
 
 use redis::Script;
 
-/// Puts what the granting scripts share in front.
+/// Prepends the prelude that refuses to run on a replica.
 macro_rules! with_server {
     ($file:literal) => {
         Script::new(concat!(
@@ -23,6 +23,7 @@ pub(crate) struct Scripts {
     pub(crate) leave: Script,
     pub(crate) look: Script,
     pub(crate) take: Script,
+    pub(crate) pubsub: Script,
     pub(crate) runs: Script,
 }
 
@@ -34,9 +35,10 @@ impl Scripts {
             renew: with_server!("renew.lua"),
             release: Script::new(include_str!("../scripts/release.lua")),
             leave: Script::new(include_str!("../scripts/leave.lua")),
-            look: Script::new(include_str!("../scripts/look.lua")),
-            take: Script::new(include_str!("../scripts/take.lua")),
-            runs: Script::new(include_str!("../scripts/runs.lua")),
+            look: with_server!("look.lua"),
+            pubsub: Script::new(include_str!("../scripts/pubsub.lua")),
+            take: with_server!("take.lua"),
+            runs: with_server!("runs.lua"),
         }
     }
 }

@@ -15,6 +15,7 @@ use tenure_core::{
 
 use crate::{
     dial::Connection,
+    health::{Health, evicts},
     hints::Hints,
     keys::Keys,
     link::Link,
@@ -104,6 +105,7 @@ impl Store {
             Verdict::Moved => return Err(self.link.moved(&live)),
             Verdict::Quiet => return Err(quiet(&live)),
             Verdict::Shorter(others) => return Err(self.shorter(others)),
+            Verdict::Evicts(policy) => return Err(evicts(&policy).of_store()),
         };
         let holding = self.holding(election, stored);
         if holding.token_of(bid.session).is_some() {
@@ -126,6 +128,9 @@ impl Store {
         let batches = batches.map(|holds| self.renew_batch(session, holds, &live));
         let lapsed = try_join_all(batches).await?.concat();
         self.link.confirm(&live).await?;
+        if !lapsed.is_empty() {
+            warn_of_eviction(&live).await;
+        }
         Ok(lapsed)
     }
 
@@ -170,6 +175,7 @@ impl Store {
             Verdict::Moved => Err(self.link.moved(live)),
             Verdict::Quiet => Err(quiet(live)),
             Verdict::Shorter(others) => Err(self.shorter(others)),
+            Verdict::Evicts(policy) => Err(evicts(&policy).of_store()),
         }
     }
 
@@ -302,6 +308,15 @@ impl Store {
         let stood = record::looked(said).map_err(|why| self.link.failed(&live, &why))?;
         let stood = elections.iter().zip(stood);
         Ok(stood.map(|(election, stored)| self.holding(election, stored)).collect())
+    }
+}
+
+/// Logs the likely cause of a lost lease, if the server has been set to evict keys.
+async fn warn_of_eviction(live: &Connection) {
+    let info =
+        redis::cmd("INFO").arg("memory").query_async::<String>(&mut live.connection.clone()).await;
+    if let Ok(Err(trouble)) = info.map(|info| Health::read(&info).check_eviction()) {
+        tracing::warn!(why = %trouble.why, "Redis has lost a lease");
     }
 }
 

@@ -17,12 +17,20 @@ pub(crate) enum Kind {
     Silent,
     /// An answer that says not now; nothing was changed.
     NotNow,
+    /// The server is starting or not the primary, as during a failover.
+    Failover,
+    /// Another node of the Redis Cluster owns the keys.
+    Redirected,
     /// Somebody must change a setting first.
     Unusable,
 }
 
+pub(crate) const REDIRECTED: &str =
+    "another node of the Redis Cluster owns the slot of the keys (-MOVED)";
+const MIGRATING: &str = "the Redis Cluster is moving the slot of the keys to another node";
+
 /// How an answer of Redis begins, whether the server is the wrong one now, and what it means.
-const ANSWERS: [(&str, Kind, bool, &str); 13] = [
+const ANSWERS: [(&str, Kind, bool, &str); 15] = [
     (
         "OOM",
         Kind::NotNow,
@@ -40,14 +48,14 @@ const ANSWERS: [(&str, Kind, bool, &str); 13] = [
     ),
     (
         "READONLY",
-        Kind::NotNow,
+        Kind::Failover,
         true,
         "this Redis is a replica (-READONLY). Name the primary, or let the sentinels find it: \
          redis+sentinel://host:port,host:port/name",
     ),
     (
         "LOADING",
-        Kind::NotNow,
+        Kind::Failover,
         true,
         "Redis has just been started and loads its data (-LOADING). It is asked again",
     ),
@@ -60,7 +68,7 @@ const ANSWERS: [(&str, Kind, bool, &str); 13] = [
     ),
     (
         "MASTERDOWN",
-        Kind::NotNow,
+        Kind::Failover,
         true,
         "this Redis is a replica that has lost its primary (-MASTERDOWN). Name the primary",
     ),
@@ -72,18 +80,13 @@ const ANSWERS: [(&str, Kind, bool, &str); 13] = [
     ),
     (
         "CLUSTERDOWN",
-        Kind::NotNow,
+        Kind::Failover,
         true,
         "the Redis Cluster is down (-CLUSTERDOWN): some slot has no server",
     ),
-    (
-        "MOVED",
-        Kind::Unusable,
-        true,
-        "this node of a Redis Cluster does not hold the slot of the keys (-MOVED). Name the one \
-         that does (CLUSTER KEYSLOT says the slot of {tenure}, or of {prefix}), or choose \
-         another prefix",
-    ),
+    ("MOVED", Kind::Redirected, true, REDIRECTED),
+    ("ASK", Kind::Failover, false, MIGRATING),
+    ("TRYAGAIN", Kind::Failover, false, MIGRATING),
     (
         "NOAUTH",
         Kind::Unusable,
@@ -136,6 +139,10 @@ impl Trouble {
         Self { kind: Kind::NotNow, why: why.into() }
     }
 
+    pub(crate) fn failover(why: impl Into<String>) -> Self {
+        Self { kind: Kind::Failover, why: why.into() }
+    }
+
     pub(crate) fn unusable(why: impl Into<String>) -> Self {
         Self { kind: Kind::Unusable, why: why.into() }
     }
@@ -144,7 +151,7 @@ impl Trouble {
     pub(crate) fn of_store(&self) -> StoreError {
         let why = self.why.clone();
         match self.kind {
-            Kind::Silent => StoreError::Unavailable { why },
+            Kind::Silent | Kind::Failover | Kind::Redirected => StoreError::Unavailable { why },
             Kind::NotNow | Kind::Unusable => StoreError::Refused { why },
         }
     }
@@ -153,8 +160,8 @@ impl Trouble {
     pub(crate) fn of_connect(&self, store: &str) -> ConnectError {
         let (store, why) = (store.to_owned(), self.why.clone());
         match self.kind {
-            Kind::Silent | Kind::NotNow => ConnectError::Unavailable { store, why },
             Kind::Unusable => ConnectError::Unusable { store, why },
+            _ => ConnectError::Unavailable { store, why },
         }
     }
 }
@@ -286,11 +293,11 @@ mod tests {
             ("MISCONF Redis is configured to save RDB snapshots", Kind::NotNow, false, "disk"),
             (
                 "READONLY You can't write against a read only replica.",
-                Kind::NotNow,
+                Kind::Failover,
                 true,
                 "primary",
             ),
-            ("LOADING Redis is loading the dataset in memory", Kind::NotNow, true, "asked again"),
+            ("LOADING Redis is loading the dataset in memory", Kind::Failover, true, "asked again"),
             ("NOREPLICAS Not enough good replicas to write.", Kind::NotNow, false, "replica"),
             ("NOAUTH Authentication required.", Kind::Unusable, false, "password"),
             ("WRONGPASS invalid username-password pair", Kind::Unusable, false, "%40"),
@@ -317,7 +324,7 @@ mod tests {
             ),
             ("ERR DB index is out of range", Kind::Unusable, true, "databases"),
             ("ERR Authentication required.", Kind::Unusable, false, "password"),
-            ("MOVED 3999 127.0.0.1:6381", Kind::Unusable, true, "slot"),
+            ("MOVED 3999 127.0.0.1:6381", Kind::Redirected, true, "slot"),
             (
                 "ERR This Redis command is not allowed from script script: ab, on @user_script:1.",
                 Kind::Unusable,

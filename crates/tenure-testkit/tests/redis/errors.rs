@@ -9,7 +9,7 @@ use std::{
 use tenure::{Elector, Error};
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, SessionId, Token, Value,
-    backend::{Backend, Bid, Connect, ConnectError, Hold},
+    backend::{Backend, Bid, Connect, ConnectError, Hold, Slot, StoreError},
     timing::Ttl,
 };
 use tenure_testkit::servers::{Certificate, Redis, Sentinels, ask, free_port};
@@ -112,6 +112,7 @@ async fn a_user_with_few_rights() {
     let_in(&redis, "few", rights);
     let url = format!("redis://few:pw@127.0.0.1:{}?longest=600ms", redis.port());
     let elector = Elector::builder().ttl(TTL).connect(&url).await.expect("Redis");
+    assert!(elector.capabilities().pushed.is_certain());
     let mut campaign = elector.campaign("e", "c").start().expect("a campaign");
     let leadership = tokio::time::timeout(TTL * 10, campaign.elected()).await;
     assert!(leadership.expect("in time").is_ok());
@@ -150,6 +151,8 @@ async fn a_user_who_may_not_send_hints_leads_all_the_same() {
     let url = format!("redis://mute:pw@127.0.0.1:{}?longest=600ms", redis.port());
     let process = connect_to(&url);
     let backend = tenure_redis::connect(&process).await.expect("Redis");
+    let pushed = backend.capabilities().pushed.to_string();
+    assert!(pushed.contains("no: this user may not publish"), "{pushed}");
     let bid = bid(&process, "e");
     let token = elected(&*backend, &bid).await;
     let Bid { session, election, ttl, .. } = bid;
@@ -173,7 +176,43 @@ async fn leases_that_could_be_evicted() {
     let (_dir, redis) = start(&["maxmemory", "100mb", "maxmemory-policy", "volatile-lru"]);
     unusable(&refusal(&redis.url()).await, "Set it to noeviction");
     redis.ask(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]).expect("an answer");
-    assert!(tenure_redis::connect(&connect_to(&redis.url())).await.is_ok());
+    let process = connect_to(&redis.url_for(TTL));
+    let backend = tenure_redis::connect(&process).await.expect("Redis");
+    let bid = bid(&process, "e");
+    elected(&*backend, &bid).await;
+
+    // Regression: a policy that was set later went unnoticed, and an evicted lease was granted anew.
+    redis.ask(&["CONFIG", "SET", "maxmemory-policy", "volatile-ttl"]).expect("an answer");
+    redis.ask(&["CONFIG", "SET", "maxmemory", "1"]).expect("an answer");
+    while redis.ask(&["EXISTS", "{tenure}:lease:e"]).expect("an answer") != "0" {}
+    redis.ask(&["CONFIG", "SET", "maxmemory", "100mb"]).expect("an answer");
+    let why = backend.acquire(bid.clone()).await.expect_err("a grant").to_string();
+    assert!(why.contains("maxmemory-policy is volatile-ttl"), "{why}");
+    redis.ask(&["CONFIG", "SET", "maxmemory", "0"]).expect("an answer");
+    elected(&*backend, &bid).await;
+}
+
+/// Regression: with `replica-read-only no`, a demoted primary went on renewing.
+#[tokio::test]
+async fn a_writable_replica_renews_records_and_shows_nothing() {
+    let (_dir, redis) = start(&["replica-read-only", "no"]);
+    let process = connect_to(&redis.url_for(TTL));
+    // An error closes the connection, so each operation gets its own.
+    let connect = || async { tenure_redis::connect(&process).await.expect("Redis") };
+    let [renews, takes, looks] = [connect().await, connect().await, connect().await];
+    let Bid { session, election, ttl, .. } = bid(&process, "e");
+    let token = elected(&*renews, &bid(&process, "e")).await;
+    let nobody = free_port().expect("a port").to_string();
+    redis.ask(&["REPLICAOF", "127.0.0.1", &nobody]).expect("an answer");
+    let hold = Hold { session, election: election.clone(), token, ttl };
+    let name = Value::new("monday").expect("a name");
+    for result in [
+        renews.renew(session, vec![hold]).await.map(drop),
+        takes.take(Slot { election: election.clone(), name, token }).await.map(drop),
+        looks.look(vec![election]).await.map(drop),
+    ] {
+        assert!(matches!(result, Err(StoreError::Unavailable { .. })), "{result:?}");
+    }
 }
 
 #[tokio::test]
@@ -187,6 +226,10 @@ async fn the_wrong_kind_of_server() {
     unusable(&refusal(&redis).await, "is no Sentinel");
     let other = sentinel.replace("mymaster", "other");
     unusable(&refusal(&other).await, "knows no primary of the name \"other\"");
+    let several = format!("{},127.0.0.1:{}", group.servers[0].url(), group.servers[1].port());
+    unusable(&refusal(&several).await, "not in a Redis Cluster");
+    let encrypted = group.servers[0].url().replace("redis://", "rediss://");
+    unavailable(&refusal(&encrypted).await, "if that port has no TLS");
     let replica = group.servers[1].url();
     unavailable(&refusal(&replica).await, "replica of 127.0.0.1");
     // A requirement that Redis cannot give without conditions.

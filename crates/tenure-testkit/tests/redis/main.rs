@@ -2,6 +2,7 @@
 
 mod addresses;
 mod backend;
+mod cluster;
 mod errors;
 mod failover;
 mod longest;
@@ -12,7 +13,7 @@ mod versions;
 
 use std::{path::Path, time::Duration};
 
-use tenure_testkit::suite::{Store, conforms};
+use tenure_testkit::suite::{Store, a_silent_store_has_no_known_leader, conforms};
 use tenure_testkit::{servers::Redis, servers::Sentinels};
 
 const CANDIDATE: &str = env!("CARGO_BIN_EXE_testkit-candidate");
@@ -44,4 +45,11 @@ async fn redis_under_sentinel_conforms() {
     let dir = tempfile::tempdir().expect("a directory");
     let group = Sentinels::start(dir.path()).expect("Redis under Sentinel");
     conforms(&store(&group.url(), 800), program()).await;
+}
+
+#[test]
+fn a_frozen_redis_has_no_known_leader() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let redis = Redis::start(dir.path(), &FLEETING).expect("Redis");
+    a_silent_store_has_no_known_leader(&store(&redis.url(), 1000), |signal| redis.signal(signal));
 }

@@ -123,7 +123,9 @@ fn feature(scheme: &str) -> Option<&'static str> {
         "zk" | "zookeeper" => Some("zookeeper"),
         "redis" | "rediss" | "redis+sentinel" | "rediss+sentinel" | "redis-sentinel"
         | "rediss-sentinel" | "unix" | "redis+unix" | "redis+socket" | "redis-socket"
-        | "valkey" | "valkeys" => Some("redis"),
+        | "valkey" | "valkeys" | "valkey+sentinel" | "valkeys+sentinel" | "valkey+unix" => {
+            Some("redis")
+        }
         "postgres" | "postgresql" => Some("postgres"),
         "k8s" | "kubernetes" => Some("kubernetes"),
         _ => None,
