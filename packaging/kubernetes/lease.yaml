@@ -40,6 +40,11 @@ spec:
       labels: {app: worker}
     spec:
       serviceAccountName: worker
+      terminationGracePeriodSeconds: 30
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile: {type: RuntimeDefault}
       containers:
         - name: worker
           image: worker:latest
@@ -49,7 +54,10 @@ spec:
             - worker
             - --url=k8s://
             - --on-lost=standby
-            - --http-probes=0.0.0.0:4040
+            # The time that the program gets after SIGTERM: a little less than the grace period.
+            - --drain-timeout=28s
+            # IPv4 and IPv6. Where the kernel has no IPv6, write 0.0.0.0.
+            - --http-probes=[::]:4040
             - --
             - sh
             - -c
@@ -68,3 +76,6 @@ spec:
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}
+          # For Tenure alone: add what your program needs.
+          resources:
+            requests: {cpu: 10m, memory: 16Mi}

@@ -93,10 +93,11 @@ spec:
             - node
             - --id=$(POD)
             - --data-dir=/data
-            - --listen=0.0.0.0:7400
+            # IPv4 and IPv6. Where the kernel has no IPv6, write 0.0.0.0.
+            - --listen=[::]:7400
             - --advertise=$(POD).tenure:7400
             - --insecure-listen
-            - --http-probes=0.0.0.0:7480
+            - --http-probes=[::]:7480
           envFrom:
             - configMapRef: {name: tenure}
           env:

@@ -48,6 +48,10 @@ spec:
       labels: {app: web}
     spec:
       serviceAccountName: web
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile: {type: RuntimeDefault}
       initContainers:
         - name: elector
           image: tenure:latest
@@ -59,7 +63,8 @@ spec:
             - --url=k8s://
             - --id=$(POD_NAME)
             - --service=web:8080
-            - --http-probes=0.0.0.0:4040
+            # IPv4 and IPv6. Where the kernel has no IPv6, write 0.0.0.0.
+            - --http-probes=[::]:4040
           env:
             - name: POD_NAME
               valueFrom:
@@ -76,8 +81,14 @@ spec:
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}
+          # No CPU limit: a throttled elector can lose its lease.
+          resources:
+            requests: {cpu: 10m, memory: 16Mi}
       containers:
         - name: web
           image: web:latest
           ports:
             - {containerPort: 8080}
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}

@@ -16,6 +16,10 @@ spec:
     spec:
       # Longer than the lease and the time to stop: then the next pod leads before this one is killed.
       terminationGracePeriodSeconds: 30
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile: {type: RuntimeDefault}
       containers:
         - name: worker
           image: worker:latest
@@ -25,7 +29,10 @@ spec:
             - worker
             - --url=tenure://tenure-0.tenure:7400,tenure-1.tenure:7400,tenure-2.tenure:7400
             - --on-lost=standby
-            - --listen=0.0.0.0:4040
+            # The time that the program gets after SIGTERM: a little less than the grace period.
+            - --drain-timeout=28s
+            # IPv4 and IPv6. Where the kernel has no IPv6, write 0.0.0.0.
+            - --listen=[::]:4040
             - --insecure-listen
             - --
             - sh
@@ -44,3 +51,6 @@ spec:
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}
+          # For Tenure alone: add what your program needs.
+          resources:
+            requests: {cpu: 10m, memory: 16Mi}

@@ -4,7 +4,10 @@
 //! repeated here, because every write that is sent through this is conditional.
 
 use core::time::Duration;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
 
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{
@@ -15,7 +18,7 @@ use hyper::{
 use jiff::{Timestamp, fmt::rfc2822::DateTimeParser};
 use serde_json::Value as Json;
 use tenure_core::{Span, backend::StoreError};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::{
     config::Access,
@@ -28,6 +31,8 @@ use crate::{
 pub(crate) const RESTART: Duration = Duration::from_secs(3);
 /// Of an answer, and of one event of a watch.
 pub(crate) const LONGEST_ANSWER: usize = 16 << 20;
+/// In seconds. A proxy that asks for an hour must not stop the elections for that long.
+const MAX_RETRY_AFTER: u64 = 60;
 const MOST_IDLE: usize = 32;
 /// When an answer takes longer, the idle connections may be dead, too, without anybody being told.
 const SUSPICIOUS: Duration = Duration::from_secs(1);
@@ -58,8 +63,13 @@ pub(crate) struct Api {
     idle: Mutex<Vec<Connection>>,
     /// When the server was last found to be away.
     missed: Mutex<Option<Instant>>,
-    /// Longest wait for one answer.
-    limit: Duration,
+    /// When the server last sent a usable response or an event.
+    contact: Mutex<Option<Instant>>,
+    /// Until when `Retry-After` holds a request back. It applies to one method and path, because the
+    /// server may have room for a renewal while it has none for a list or an event.
+    throttled: Mutex<HashMap<(Method, String), Instant>>,
+    read_timeout: Duration,
+    write_timeout: Duration,
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -71,10 +81,32 @@ pub(crate) fn date(headers: &HeaderMap) -> Option<Timestamp> {
 }
 
 impl Api {
-    pub(crate) async fn new(access: Access, limit: Duration) -> Result<Self, String> {
+    pub(crate) async fn new(
+        access: Access,
+        read_timeout: Duration,
+        write_timeout: Duration,
+    ) -> Result<Self, String> {
         let (dialer, access) = (Dialer::new(&access)?, Arc::new(access));
         let login = Login::new(Arc::clone(&access)).await?;
-        Ok(Self { access, dialer, login, idle: Mutex::default(), missed: Mutex::default(), limit })
+        Ok(Self {
+            access,
+            dialer,
+            login,
+            idle: Mutex::default(),
+            missed: Mutex::default(),
+            contact: Mutex::default(),
+            throttled: Mutex::default(),
+            read_timeout,
+            write_timeout,
+        })
+    }
+
+    pub(crate) fn note_contact(&self) {
+        *lock(&self.contact) = Some(Instant::now());
+    }
+
+    pub(crate) fn had_contact_within(&self, period: Duration) -> bool {
+        lock(&self.contact).is_some_and(|at| at.elapsed() < period)
     }
 
     pub(crate) fn server(&self) -> String {
@@ -94,10 +126,21 @@ impl Api {
         body: Option<&Json>,
     ) -> Result<Answer, StoreError> {
         let body = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
-        let (end, mut has_new_login) = (Instant::now() + self.limit, false);
+        let limit = if method == Method::GET { self.read_timeout } else { self.write_timeout };
+        let end = Instant::now() + limit;
+        let key = (method.clone(), path.to_owned());
+        let mut has_new_login = false;
         loop {
+            let throttled = lock(&self.throttled).get(&key).copied();
+            if let Some(until) = throttled {
+                if until >= end {
+                    let next = "a FlowSchema can put these requests into the level leader-election";
+                    return Err(silent(&format!("it has too many requests (429); {next}")));
+                }
+                sleep_until(until).await;
+            }
             let answer = timeout_at(end, self.exchange(&method, path, &body)).await;
-            let late = |_| Err(silent(&format!("nothing came within {}", Span(self.limit))));
+            let late = |_| Err(silent(&format!("nothing came within {}", Span(limit))));
             let answer = answer.unwrap_or_else(late).inspect_err(|_| self.miss())?;
             let is_starting = lock(&self.missed).is_some_and(|at| at.elapsed() < RESTART * 2);
             match answer.status {
@@ -111,18 +154,22 @@ impl Api {
                         ));
                     }
                 }
-                StatusCode::TOO_MANY_REQUESTS if Instant::now() + answer.retry_after < end => {
-                    sleep(answer.retry_after).await;
-                }
                 StatusCode::TOO_MANY_REQUESTS => {
-                    let next = "a FlowSchema can put these requests into the level leader-election";
-                    return Err(silent(&format!("it has too many requests (429); {next}")));
+                    let now = Instant::now();
+                    let mut throttled = lock(&self.throttled);
+                    throttled.retain(|_, until| *until > now);
+                    throttled.insert(key.clone(), now + answer.retry_after);
                 }
                 StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN if is_starting => {
                     return Err(silent(&format!("it may be starting: {}", answer.words())));
                 }
-                status if status.is_server_error() => return Err(silent(&answer.words())),
-                _ => return Ok(answer),
+                status if status.is_server_error() || status == StatusCode::REQUEST_TIMEOUT => {
+                    return Err(silent(&answer.words()));
+                }
+                _ => {
+                    self.note_contact();
+                    return Ok(answer);
+                }
             }
         }
     }
@@ -141,7 +188,7 @@ impl Api {
         let idle = lock(&self.idle).pop();
         if let Some(connection) = idle {
             let mut answer = core::pin::pin!(self.over(connection, method, path, body));
-            let answer = match timeout(SUSPICIOUS.min(self.limit / 4), &mut answer).await {
+            let answer = match timeout(SUSPICIOUS.min(self.read_timeout / 4), &mut answer).await {
                 Ok(answer) => answer,
                 Err(_) => {
                     lock(&self.idle).clear();
@@ -175,13 +222,13 @@ impl Api {
             status: head.status,
             body: serde_json::from_slice(&body.to_bytes()).unwrap_or_default(),
             date: date(&head.headers),
-            retry_after: Duration::from_secs(seconds.unwrap_or(1).clamp(1, 3_600)),
+            retry_after: Duration::from_secs(seconds.unwrap_or(1).clamp(1, MAX_RETRY_AFTER)),
         })
     }
 
     /// An answer that goes on and on, over a connection of its own.
     pub(crate) async fn stream(&self, path: &str) -> Result<Response<Incoming>, StoreError> {
-        let opened = timeout(self.limit, async {
+        let opened = timeout(self.read_timeout, async {
             let mut connection = self.dialer.dial(self.login.current().tls).await?;
             self.send(&mut connection, &Method::GET, path, &Bytes::new()).await
         });

@@ -2,6 +2,7 @@
 
 #[cfg(test)]
 mod tests;
+mod yaml;
 
 use std::{
     env, fs, io,
@@ -12,7 +13,6 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use hyper::Uri;
 use serde_json::Value as Json;
 use tenure_core::backend::{Secret, saved_text};
-use yaml_rust2::{Yaml, YamlLoader};
 
 use crate::url::Target;
 
@@ -155,11 +155,10 @@ fn load(path: &Path) -> Result<Option<File>, String> {
     let text = saved_text(&bytes).filter(|text| !text.contains('\0'));
     let text = text.ok_or_else(|| failed(String::from("is not text: save it as UTF-8")))?;
     // The parser's own words would quote the file, with its secrets.
-    let documents = YamlLoader::load_from_str(&text).map_err(|error| {
+    let content = yaml::parse(&text).map_err(|error| {
         let line = error.marker().line();
         failed(format!("is not YAML in line {line}: kubectl config view says more"))
     })?;
-    let content = documents.first().map(as_json).unwrap_or_default();
     if !content.is_object() && !content.is_null() {
         return Err(failed(String::from(
             "has no clusters, users and contexts: is it the right file?",
@@ -167,21 +166,6 @@ fn load(path: &Path) -> Result<Option<File>, String> {
     }
     let path = std::path::absolute(path).map_err(|error| failed(error.to_string()))?;
     Ok(Some((content, path.parent().unwrap_or(&path).to_owned())))
-}
-
-fn as_json(yaml: &Yaml) -> Json {
-    match yaml {
-        Yaml::String(text) | Yaml::Real(text) => text.as_str().into(),
-        Yaml::Integer(number) => (*number).into(),
-        Yaml::Boolean(truth) => (*truth).into(),
-        Yaml::Array(items) => items.iter().map(as_json).collect(),
-        Yaml::Hash(fields) => {
-            // `<<: *anchor` gives the fields that are not written out.
-            let merged = yaml["<<"].as_hash().into_iter().flatten().chain(fields);
-            merged.filter_map(|(key, value)| Some((key.as_str()?, as_json(value)))).collect()
-        }
-        Yaml::Alias(_) | Yaml::Null | Yaml::BadValue => Json::Null,
-    }
 }
 
 /// YAML reads a name of digits as a number.
@@ -243,12 +227,23 @@ fn in_context(files: &[File], named: Option<&str>) -> Result<Access, String> {
     let name = name.ok_or("there is no current-context: name one with ?context=NAME")?;
     let context = Entry::find(files, "context", &name)?;
     let cluster = Entry::find(files, "cluster", &context.text("cluster").unwrap_or_default())?;
+    let issuers = cluster.data_or_file("certificate-authority-data");
+    let trusts_anybody = yaml::is_true(&cluster.fields["insecure-skip-tls-verify"]);
+    let mut address = cluster.text("server").unwrap_or_default();
+    // Without a scheme, kubectl speaks HTTP, as to `kubectl proxy`. Earlier releases of Tenure chose
+    // HTTPS, so that stays wherever something hints at it.
+    let is_local = address.starts_with("localhost:") || address.starts_with("127.0.0.1:");
+    let may_use_tls =
+        issuers.is_some() || trusts_anybody || (context.text("user").is_some() && !is_local);
+    if !address.contains("://") && !may_use_tls {
+        address = format!("http://{}", address.trim());
+    }
     let mut access = Access {
         origin: format!("the context {name:?}"),
-        server: server(&cluster.text("server").unwrap_or_default())?,
+        server: server(&address)?,
         namespace: context.text("namespace").unwrap_or_else(|| String::from("default")),
-        issuers: cluster.data_or_file("certificate-authority-data"),
-        trusts_anybody: cluster.fields["insecure-skip-tls-verify"] == true,
+        issuers,
+        trusts_anybody,
         server_name: cluster.text("tls-server-name"),
         proxy: cluster.text("proxy-url").map(Secret::from),
         ..Access::default()
@@ -262,24 +257,30 @@ fn in_context(files: &[File], named: Option<&str>) -> Result<Access, String> {
     let user = context.text("user").filter(|_| access.server.scheme_str() == Some("https"));
     let Some(name) = user else { return Ok(access) };
     let user = Entry::find(files, "user", &name)?;
-    let unknown = ["auth-provider", "username", "as"];
-    if let Some(key) =
-        unknown.iter().find(|key| !user.fields[key].is_null() && user.fields[key] != "")
+    let is_missing = |source: &Source| matches!(source, Source::File(path) if !path.exists());
+    access.token = match (user.file("tokenFile"), user.inline("token")) {
+        (Some(file), Some(inline)) if is_missing(&file) => Some(inline),
+        (file, inline) => file.or(inline),
+    };
+    let certificate = user.data_or_file("client-certificate-data");
+    let key = user.data_or_file("client-key-data");
+    access.identity = certificate.clone().zip(key.clone());
+    if access.token.is_none() && access.identity.is_none() {
+        access.plugin = plugin(&user, &cluster)?;
+    }
+    // A leftover key or user name does no harm beside another way to log in.
+    let can_log_in = access.token.is_some() || access.identity.is_some() || access.plugin.is_some();
+    if access.identity.is_none() && (certificate.is_some() || (key.is_some() && !can_log_in)) {
+        return Err(format!("the user {name:?} needs both client-certificate and client-key"));
+    }
+    let mut unsupported =
+        ["auth-provider", "as"].into_iter().chain((!can_log_in).then_some("username"));
+    if let Some(key) = unsupported.find(|key| !user.fields[key].is_null() && user.fields[key] != "")
     {
         return Err(format!(
             "the user {name:?} has {key}, which Tenure does not support: use a token, a client \
              certificate or an exec plugin (for OIDC, kubelogin)"
         ));
-    }
-    access.token = user.file("tokenFile").or_else(|| user.inline("token"));
-    let halves =
-        (user.data_or_file("client-certificate-data"), user.data_or_file("client-key-data"));
-    if halves.0.is_some() != halves.1.is_some() {
-        return Err(format!("the user {name:?} needs both client-certificate and client-key"));
-    }
-    access.identity = halves.0.zip(halves.1);
-    if access.token.is_none() && access.identity.is_none() {
-        access.plugin = plugin(&user, &cluster)?;
     }
     Ok(access)
 }
@@ -309,7 +310,7 @@ fn plugin(user: &Entry<'_>, cluster: &Entry<'_>) -> Result<Option<Plugin>, Strin
         arguments: items(&exec["args"]).map(secret).collect(),
         variables: variables.collect(),
         version,
-        cluster_settings: (exec["provideClusterInfo"] == true).then_some(settings),
+        cluster_settings: yaml::is_true(&exec["provideClusterInfo"]).then_some(settings),
         install_hint: text(&exec["installHint"]),
     }))
 }

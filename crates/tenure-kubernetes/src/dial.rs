@@ -1,7 +1,8 @@
 //! One connection with the API server, perhaps through a proxy.
 
-use std::{io, net::IpAddr, sync::Arc};
+use std::{io, net::IpAddr, sync::Arc, time::Duration};
 
+use futures_util::{StreamExt, stream::FuturesUnordered};
 use http_body_util::Full;
 use hyper::{
     Uri,
@@ -16,7 +17,8 @@ use rustls::{ClientConfig, pki_types::ServerName};
 use tenure_core::backend::StoreError;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
-    net::TcpStream,
+    net::{TcpStream, lookup_host},
+    time::sleep,
 };
 use tokio_rustls::TlsConnector;
 
@@ -24,6 +26,9 @@ use crate::config::Access;
 
 /// Of a proxy's answer.
 const LONGEST_HEAD: usize = 16 << 10;
+
+/// The head start of each address of a name over the next one, as in RFC 8305.
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 pub(crate) type Connection = SendRequest<Full<Bytes>>;
 
@@ -75,7 +80,7 @@ impl Dialer {
 
     pub(crate) async fn dial(&self, tls: Arc<ClientConfig>) -> Result<Connection, StoreError> {
         let stream = match &self.proxy {
-            None => TcpStream::connect(place(&self.server)).await.map_err(|it| silent(&it))?,
+            None => connect(&self.server).await.map_err(|it| silent(&it))?,
             Some(proxy) => self.tunnel(proxy).await.map_err(|error| {
                 let (host, port) = place(proxy.uri());
                 silent(&format!("the proxy {host}:{port} (proxy-url or HTTPS_PROXY): {error}"))
@@ -94,7 +99,7 @@ impl Dialer {
     }
 
     async fn tunnel(&self, proxy: &Intercept) -> io::Result<TcpStream> {
-        let mut stream = TcpStream::connect(place(proxy.uri())).await?;
+        let mut stream = connect(proxy.uri()).await?;
         let to = format!("{}:{}", self.server.host().unwrap_or_default(), place(&self.server).1);
         let login = proxy.basic_auth().and_then(|login| login.to_str().ok());
         let login = login.map(|it| format!("Proxy-Authorization: {it}\r\n")).unwrap_or_default();
@@ -111,6 +116,25 @@ impl Dialer {
         match status.split(' ').nth(1) {
             Some("200") => Ok(stream),
             _ => Err(io::Error::other(format!("it answers {status:.80?}"))),
+        }
+    }
+}
+
+/// Connects to the first address of a host that accepts. One that drops packets does not hold up
+/// the others.
+async fn connect(uri: &Uri) -> io::Result<TcpStream> {
+    let mut addresses = lookup_host(place(uri)).await?;
+    let mut attempts = FuturesUnordered::new();
+    let mut error = io::Error::other("the name has no address");
+    loop {
+        attempts.extend(addresses.next().map(TcpStream::connect));
+        tokio::select! {
+            attempt = attempts.next() => match attempt {
+                Some(Ok(stream)) => return Ok(stream),
+                Some(Err(latest)) => error = latest,
+                None => return Err(error),
+            },
+            () = sleep(ATTEMPT_DELAY) => {}
         }
     }
 }

@@ -20,7 +20,10 @@ use tenure_core::{
     },
     timing::Ttl,
 };
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout_at},
+};
 
 use crate::{
     api::{Answer, Api, lock},
@@ -36,8 +39,10 @@ pub(crate) struct Case {
     /// Of the Lease.
     pub(crate) name: String,
     pub(crate) judge: Mutex<Judge<Document>>,
-    /// Held by the renewal that is under way.
-    turn: tokio::sync::Mutex<()>,
+    /// When the latest renewal was sent, until one has a response.
+    renewing: watch::Sender<Option<Instant>>,
+    /// The version that the latest renewal wrote, if it succeeded.
+    renewed: watch::Sender<Option<u64>>,
 }
 
 #[derive(Debug)]
@@ -74,7 +79,8 @@ impl Leases {
                 full_name,
                 name,
                 judge,
-                turn: Default::default(),
+                renewing: watch::Sender::default(),
+                renewed: watch::Sender::default(),
             })
         })
     }
@@ -93,20 +99,19 @@ impl Leases {
         lock(&self.followed).values().next().cloned()
     }
 
-    /// How often an election is looked at whose changes nobody tells.
+    /// How often to read a Lease that has no watch: about as often as a waiter of client-go.
     pub(crate) fn poll(&self) -> Duration {
-        self.ttl.get() / 8
+        self.ttl.get() / 4
     }
 
     pub(crate) async fn run(&self, case: &Case, wish: Wish) -> Result<Verdict, StoreError> {
         let contends = matches!(wish, Wish::Acquire(_));
-        // Two renewals at once refute each other. But one that hangs must not cost the lease.
-        let _turn = match wish {
-            Wish::Renew(..) => timeout(self.ttl.get() / 6, case.turn.lock()).await.ok(),
-            _ => None,
-        };
+        let renews = matches!(wish, Wish::Renew(..));
         let mut errand = Errand::from(wish);
         loop {
+            if renews {
+                case.wait_for_renewal(self.ttl.get() / 6).await;
+            }
             let next = errand.next(&lock(&case.judge), clock::moment());
             let reply = match next {
                 Move::End(verdict) => return verdict,
@@ -115,6 +120,16 @@ impl Leases {
                     let new = object::new(&case.full_name, &estate, clock::stamp());
                     self.write(case, Method::POST, &self.path(), &new).await?
                 }
+                Move::Write(before, edit) if renews => {
+                    case.renewing.send_replace(Some(Instant::now()));
+                    tokio::select! {
+                        biased;
+                        reply = self.change(case, &before, &edit) => {
+                            reply.inspect_err(|_| _ = case.renewing.send_replace(None))?
+                        }
+                        () = case.superseded(&before) => continue,
+                    }
+                }
                 Move::Write(before, edit) => {
                     let _bid = contends.then(|| self.bids.subscribe());
                     self.change(case, &before, &edit).await?
@@ -122,7 +137,15 @@ impl Leases {
             };
             let (mut judge, now) = (lock(&case.judge), clock::moment());
             let before = judge.holding(now).revision;
+            let written = match &reply {
+                Reply::Written(lease) => Some(lease.version),
+                Reply::Read(_) | Reply::Conflict => None,
+            };
             errand.heard(&mut judge, reply, now);
+            if renews {
+                case.renewing.send_replace(None);
+                case.renewed.send_replace(written);
+            }
             // What an answer has shown first is no news when the watch brings it, and not every
             // verdict reaches the registrar.
             if !contends && judge.holding(now).revision != before {
@@ -189,6 +212,7 @@ impl Leases {
         let Some(case) = lock(&self.followed).get(object::full_name(&object)).cloned() else {
             return;
         };
+        self.api.note_contact();
         let is_news = match case.meaning(object, date) {
             Ok(lease) if !is_deleted => lock(&case.judge).told(lease, clock::moment()),
             _ => true,
@@ -220,6 +244,30 @@ impl Leases {
 }
 
 impl Case {
+    /// Waits for the renewal in flight, since a second write of the same version must conflict with
+    /// it. But its connection may be dead, so after `hedge_delay` one more is sent all the same.
+    async fn wait_for_renewal(&self, hedge_delay: Duration) {
+        let mut renewing = self.renewing.subscribe();
+        loop {
+            let sent = *renewing.borrow_and_update();
+            let Some(hedge_at) =
+                sent.map(|sent| sent + hedge_delay).filter(|at| *at > Instant::now())
+            else {
+                return;
+            };
+            let _ = timeout_at(hedge_at, renewing.changed()).await;
+        }
+    }
+
+    /// Returns when another renewal has succeeded on the version of `before`, or on a later one. A
+    /// write of that version can then only conflict, however long a slow server takes to say so.
+    async fn superseded(&self, before: &Json) {
+        let base = object::version(before);
+        let mut renewed = self.renewed.subscribe();
+        // Only what comes from now on counts: after a restore of etcd, older versions are higher.
+        while renewed.changed().await.is_ok() && *renewed.borrow_and_update() <= base {}
+    }
+
     fn meaning(
         &self,
         object: Json,

@@ -50,7 +50,7 @@ pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError
     // A little less than what the caller waits, so that the reason is heard and not only that
     // there was no answer.
     let limit = connect.timeout.min(connect.ttl.get()) * 9 / 10;
-    let api = Api::new(access, limit).await.map_err(unusable)?;
+    let api = Api::new(access, limit, connect.ttl.get() * 9 / 10).await.map_err(unusable)?;
     greet(&api, connect.timeout).await?;
     let leases = Arc::new(Leases::new(api, namespace, target.prefix, connect.ttl));
     let service = target.service.map(|route| Service::new(route, Arc::clone(&leases)));
@@ -98,7 +98,7 @@ fn capabilities() -> Capabilities {
         ttl_step: Duration::from_secs(1),
         expired_by: String::from("the CLOCK_BOOTTIME of each waiting candidate"),
         one_holder: Guarantee::If(String::from(
-            "nobody deletes the Lease while it is held, and every other elector on it is client-go's",
+            "nobody deletes or replaces the Lease while it is held, and every other elector on it is client-go's",
         )),
         monotonic_token: Guarantee::If(String::from(
             "the cluster's etcd is not restored from a backup without --bump-revision",

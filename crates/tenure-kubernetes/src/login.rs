@@ -89,7 +89,10 @@ async fn load(access: &Access) -> Result<(Credentials, Duration), String> {
         Some(plugin) => {
             let failed = |why| format!("the exec plugin {} {why}", plugin.command.display());
             let status = run(plugin, access).await.map_err(failed)?;
-            let field = |key| Some(Source::Inline(key, status[key].as_str()?.to_owned().into()));
+            let field = |key| {
+                let text = status[key].as_str().filter(|text| !text.is_empty())?;
+                Some(Source::Inline(key, text.to_owned().into()))
+            };
             let identity = field("clientCertificateData").zip(field("clientKeyData"));
             (field("token"), identity, lifetime(&status))
         }
@@ -151,7 +154,11 @@ async fn run(plugin: &Plugin, access: &Access) -> Result<Json, String> {
     }
     let said = saved_text(&said).and_then(|said| serde_json::from_str::<Json>(&said).ok());
     let status = said.map(|said| said["status"].clone());
-    let is_whole = |it: &Json| it["token"].is_string() || it["clientKeyData"].is_string();
+    let is_whole = |status: &Json| {
+        ["token", "clientKeyData"]
+            .iter()
+            .any(|key| status[key].as_str().is_some_and(|text| !text.is_empty()))
+    };
     status
         .filter(is_whole)
         .ok_or_else(|| "has printed no credentials: see whether kubectl can log in".into())

@@ -27,7 +27,7 @@ const RECORD: &str = "tenure/record";
 const NEXT: &str = "tenure/next";
 const SLOT: &str = "tenure/slot";
 
-/// The holder of a Lease that was made in the place of a deleted one. Other electors need a name to wait.
+/// The holder of a Lease that was deleted or overwritten. Other electors wait only for a named holder.
 const NAMELESS: &str = "tenure-waits-out-a-deleted-lease";
 /// By how much clocks may differ before a living holder is shown as gone, until its next renewal.
 const SKEW: Duration = Duration::from_secs(5);
@@ -43,6 +43,10 @@ pub(crate) fn full_name(lease: &Json) -> &str {
     annotation(lease, ELECTION).filter(|full| names::lease(full) == name).unwrap_or(name)
 }
 
+pub(crate) fn version(object: &Json) -> Option<u64> {
+    object["metadata"]["resourceVersion"].as_str()?.parse().ok()
+}
+
 /// What a Lease says. `date` is the API server's time of day.
 pub(crate) fn read(
     object: Json,
@@ -50,9 +54,8 @@ pub(crate) fn read(
     date: Option<Timestamp>,
 ) -> Result<Lease<Document>, String> {
     let (about, spec) = (&object["metadata"], &object["spec"]);
-    let version = about["resourceVersion"].as_str().and_then(|version| version.parse().ok());
-    let version =
-        version.ok_or("a Lease has a resourceVersion that is no number, so it gives no tokens")?;
+    let version = version(&object)
+        .ok_or("a Lease has a resourceVersion that is no number, so it gives no tokens")?;
     let number = |name| annotation(&object, name).and_then(|text| text.parse::<i64>().ok());
     let granted = number(TOKEN).and_then(|token| u64::try_from(token).ok()).unwrap_or(0);
     let strangers = transitions(&object).saturating_sub(number(TRANSITIONS).unwrap_or(-1));
@@ -99,6 +102,10 @@ fn holder(object: &Json, token: Token, is_ours: bool) -> Holder {
             let leader = Leader { id, value: Value::default(), token, ttl, since };
             Holder::Stranger(SessionId { process, number: 0 }, leader)
         }
+        // Tenure and client-go both release with a duration of one second and a new renewTime.
+        (None, None) if spec["leaseDurationSeconds"] != 1 || spec["renewTime"].is_null() => {
+            Holder::Blank
+        }
         (None, None) => {
             let next = annotation(object, NEXT).filter(|_| is_ours);
             Holder::Nobody(next.and_then(|next| next.parse().ok()))
@@ -143,18 +150,22 @@ pub(crate) fn new(full: &str, estate: &Estate, now: WallTime) -> Json {
         "metadata": {"name": names::lease(full), "annotations": {ELECTION: full}},
         "spec": {},
     });
-    if estate.token != Token::default() {
-        annotate(&mut object, TOKEN, Some(estate.token.to_string()));
-    }
-    annotate(&mut object, SLOT, estate.slot.as_ref().map(Slot::to_text));
-    if let Some(length) = estate.held_for {
-        object["spec"] = json!({
-            "holderIdentity": NAMELESS,
-            "leaseDurationSeconds": seconds_to_state(length),
-            "renewTime": time_text(now),
-        });
-    }
+    restore(&mut object, estate, &json!(time_text(now)));
     object
+}
+
+/// Writes what is known of a deleted or overwritten Lease into one without a holder.
+fn restore(object: &mut Json, estate: &Estate, now: &Json) {
+    if estate.token != Token::default() {
+        annotate(object, TOKEN, Some(estate.token.to_string()));
+    }
+    annotate(object, SLOT, estate.slot.as_ref().map(Slot::to_text));
+    if let Some(length) = estate.held_for {
+        let spec = &mut object["spec"];
+        spec["holderIdentity"] = json!(NAMELESS);
+        spec["leaseDurationSeconds"] = seconds_to_state(length);
+        spec["renewTime"] = now.clone();
+    }
 }
 
 /// The Lease with a change. It keeps `resourceVersion`, which makes the write conditional, and
@@ -167,7 +178,7 @@ pub(crate) fn edited(
 ) -> Result<Json, String> {
     let (mut object, now) = (before.clone(), json!(time_text(now)));
     match edit {
-        Edit::Grant(..) if before["spec"]["strategy"].is_string() => {
+        Edit::Grant(..) | Edit::Restore(_) if before["spec"]["strategy"].is_string() => {
             return Err(format!(
                 "the Lease {} has a spec.strategy, so the API server chooses its holder \
                  (coordinated leader election): give the election another name",
@@ -199,6 +210,10 @@ pub(crate) fn edited(
             annotate(&mut object, NEXT, successor.as_ref().map(ToString::to_string));
         }
         Edit::Slot(slot) => annotate(&mut object, SLOT, Some(slot.to_text())),
+        Edit::Restore(estate) => {
+            annotate(&mut object, ELECTION, Some(full.to_owned()));
+            restore(&mut object, estate, &now);
+        }
     }
     Ok(object)
 }
@@ -274,6 +289,8 @@ mod tests {
         object["spec"]["holderIdentity"] = json!("");
         assert_eq!(meaning(&object, 0).holder, Holder::Nameless(Ttl::ON_KUBERNETES.get()));
         object["spec"]["leaseTransitions"] = json!(2);
+        assert_eq!(meaning(&object, 0).holder, Holder::Blank, "client-go's holder was cleared");
+        object["spec"]["leaseDurationSeconds"] = json!(1);
         assert_eq!(meaning(&object, 0).holder, Holder::Nobody(None), "client-go has released");
         object["spec"]["holderIdentity"] = json!("pod 7");
         let Holder::Stranger(_, leader) = meaning(&object, 0).holder else { panic!() };

@@ -1,6 +1,6 @@
 //! The port's operations as errands of the judges.
 
-use core::{future::poll_fn, pin::Pin};
+use core::{future::poll_fn, pin::Pin, time::Duration};
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex},
@@ -98,9 +98,11 @@ impl Kubernetes {
         }
     }
 
-    /// A session that holds nothing has nothing to write. It still shows that the server answers.
+    /// A session that holds nothing has nothing to write. It only checks that the server responds,
+    /// unless a response or an event of a watch has just shown that.
     async fn renew_nothing(&self) -> Result<(), StoreError> {
         match self.leases.any_followed() {
+            _ if self.leases.api.had_contact_within(self.leases.ttl.get() / 3) => {}
             Some(case) => answered(self.leases.run(&case, Wish::Look).await)?,
             None => drop(self.leases.api.get("/version").await?),
         }
@@ -155,6 +157,11 @@ fn answered<T>(result: Result<T, StoreError>) -> Result<(), StoreError> {
 impl Backend for Kubernetes {
     fn capabilities(&self) -> &Capabilities {
         &self.capabilities
+    }
+
+    /// A hanging admission webhook delays every write by its timeout, and no read.
+    fn write_timeout(&self) -> Option<Duration> {
+        Some(self.leases.ttl.get())
     }
 
     fn open(&self, session: SessionId, _: Ttl) -> Answer<'_, ()> {

@@ -15,7 +15,7 @@ use crate::support::{
     wrapper::{MEEK, Wrapper, make_executable},
 };
 
-fn until(what: &str, is_so: impl Fn() -> bool) {
+pub(crate) fn until(what: &str, is_so: impl Fn() -> bool) {
     let begun = std::time::Instant::now();
     while !is_so() {
         assert!(begun.elapsed() < PATIENCE * 2, "never: {what}");
@@ -31,6 +31,16 @@ fn the_commands_and_the_shipped_files_at_an_api_server() {
     if !Command::new("unshare").args(["-Urm", "true"]).status().is_ok_and(|it| it.success()) {
         return cannot("no pod can be given the files of its service account: unshare -Urm fails");
     }
+    crate::store_outages::a_dead_first_address_is_passed_over(
+        server.dir(),
+        server.port(),
+        |host| {
+            let cluster =
+                json!({"server": format!("https://{host}"), "insecure-skip-tls-verify": true});
+            server.url_at("two-addresses", &cluster, &json!({"token": Kubernetes::ADMIN})).unwrap()
+        },
+    );
+    all_shipped_pods_pass_restricted_pod_security(&server);
     one_pod_of_the_deployment_works(&server);
     the_service_follows_the_sidecar_that_leads(&server);
 }
@@ -111,6 +121,23 @@ fn a_proxy_is_used_unless_the_server_is_exempt(server: &Kubernetes) {
     ls(&cluster, &login("secret-wrong"), "other").expect(0);
 }
 
+fn all_shipped_pods_pass_restricted_pod_security(server: &Kubernetes) {
+    server.kubectl("create namespace strict", "").unwrap();
+    server
+        .kubectl("label namespace strict pod-security.kubernetes.io/warn=restricted", "")
+        .unwrap();
+    let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../packaging/kubernetes");
+    let apply = "apply --namespace=strict --dry-run=server --warnings-as-errors -f -";
+    for file in ["lease.yaml", "sidecar.yaml", "worker.yaml", "quorum.yaml"] {
+        let text = fs::read_to_string(shipped.join(file)).unwrap();
+        server.kubectl(apply, &text).unwrap_or_else(|error| panic!("{file}: {error}"));
+    }
+    let as_root = fs::read_to_string(shipped.join("lease.yaml"))
+        .unwrap()
+        .replace("NonRoot: true", "NonRoot: false");
+    assert!(server.kubectl(apply, &as_root).unwrap_err().to_string().contains("PodSecurity"));
+}
+
 /// Applies a shipped file. There is no kubelet, so two pods of its Deployment are started as one
 /// would start them, each with a port of its own. Gives them when their probes succeed.
 fn deploy(
@@ -139,7 +166,7 @@ fn deploy(
         command.arg(server.dir().join(name)).arg(env!("CARGO_BIN_EXE_tenure"));
         let words = |key: &str| container[key].as_array().into_iter().flatten();
         for word in words("command").skip(1).chain(words("args")).filter_map(Value::as_str) {
-            command.arg(word.replace("$(POD_NAME)", &pod).replace("0.0.0.0:4040", &address));
+            command.arg(word.replace("$(POD_NAME)", &pod).replace("[::]:4040", &address));
         }
         command.env_clear().env("PATH", "/usr/bin:/bin");
         command.env("KUBERNETES_SERVICE_HOST", "127.0.0.1");

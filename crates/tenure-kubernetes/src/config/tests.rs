@@ -40,8 +40,7 @@ fn however_it_was_saved_it_means_the_same() {
     let wide = |bytes: fn(u16) -> [u8; 2]| {
         format!("\u{feff}{windows}").encode_utf16().flat_map(bytes).collect::<Vec<_>>()
     };
-    let json =
-        serde_json::to_vec_pretty(&as_json(&YamlLoader::load_from_str(PLAIN).unwrap()[0])).unwrap();
+    let json = serde_json::to_vec_pretty(&yaml::parse(PLAIN).unwrap()).unwrap();
     for saved in [
         format!("\u{feff}{PLAIN}").into_bytes(),
         windows.clone().into_bytes(),
@@ -51,6 +50,13 @@ fn however_it_was_saved_it_means_the_same() {
         wide(u16::to_le_bytes),
         wide(u16::to_be_bytes),
         json,
+        PLAIN.replace("namespace: shop", "namespace: default, namespace: shop").into_bytes(),
+        PLAIN.replace("namespace: shop", "<<: [{namespace: shop}, {namespace: x}]").into_bytes(),
+        PLAIN.replace("token: ", "token:\t").into_bytes(),
+        PLAIN.repeat(2).into_bytes(),
+        PLAIN.replace("https://", "").into_bytes(),
+        format!("{PLAIN}    username: admin\n    client-key: lone\n    tokenFile: missing\n")
+            .into_bytes(),
         format!("x: &me {{token: hunter2}}\n{}", PLAIN.replace("token: hunter2", "<<: *me"))
             .into_bytes(),
     ] {
@@ -75,6 +81,9 @@ fn no_token_goes_over_plain_http() {
     let dir = tempfile::tempdir().unwrap();
     let plain = PLAIN.replace("https:", "http:");
     assert_eq!(found(dir.path(), &[plain.as_bytes()], None).unwrap().token, None);
+    let proxy = PLAIN.replace("https://one.example", "localhost").replace("certificate-auth", "x");
+    let access = found(dir.path(), &[proxy.as_bytes()], None).unwrap();
+    assert_eq!((access.server.scheme_str(), access.token), (Some("http"), None));
 }
 
 #[test]

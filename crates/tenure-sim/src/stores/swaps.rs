@@ -249,6 +249,10 @@ impl World {
                 self.ended(election, lease.token, true);
                 lease.holder = Holder::Nobody(successor.clone());
             }
+            Edit::Restore(estate) => {
+                lease.holder = estate.held_for.map_or(Holder::Blank, Holder::Nameless);
+                lease.token = estate.token;
+            }
             Edit::Renew | Edit::Slot(_) => {}
         }
         self.keep(election, lease)

@@ -21,7 +21,7 @@ use tenure_testkit::{
     stall::steadily,
 };
 
-use crate::{TTL, program};
+use crate::{TTL, leads_on, program};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -67,7 +67,8 @@ impl Field<'_> {
     }
 
     /// Two of each kind contend; whoever leads meets its fate and is replaced, until `enough`.
-    /// Ours hear of a change first and would always win, so every other time they come late.
+    /// Ours hear of a release first, and wait longer for a silent client-go. So the kinds take turns
+    /// at coming late.
     fn mix(&self, enough: impl Fn(usize) -> bool) {
         let mut joined = [0, 0];
         let mut join = |is_ours: bool| {
@@ -107,7 +108,7 @@ impl Field<'_> {
             std::thread::sleep(Duration::from_millis(300 + (round as u64 * 370) % 1_500));
             let early = members.iter().find_map(|member| member.candidate.has_said());
             assert_eq!(early, None, "beside {}", leader.candidate.id());
-            let late = members.iter().filter(|member| member.is_ours && round % 2 == 0);
+            let late = members.iter().filter(|member| member.is_ours == (round % 2 == 0));
             late.for_each(|member| _ = member.candidate.signal(Signal::STOP));
             let acted = leader.meet_fate();
             last = Some((leader, acted));
@@ -159,6 +160,10 @@ fn a_lease_is_shared_with_client_go() {
             .mix(|round| round > 9);
     });
     steadily(TTL, |attempt| {
+        let lease = &format!("release-{attempt}");
+        a_hanging_release_is_waited_for(&Field { server, client_go, lease, ttl: TTL });
+    });
+    steadily(TTL, |attempt| {
         a_longer_ttl_stands_back(&Field {
             server,
             client_go,
@@ -166,6 +171,20 @@ fn a_lease_is_shared_with_client_go() {
             ttl: TTL,
         });
     });
+}
+
+/// Regression: with `ReleaseOnCancel`, a client-go that is cut off works on while its release hangs,
+/// and Tenure led beside it.
+fn a_hanging_release_is_waited_for(field: &Field<'_>) {
+    let releases = field.join(false, Fate::Released);
+    releases.candidate.says("elected");
+    let waiter = field.join(true, Fate::Released);
+    leads_on(field.server, field.lease, &releases.candidate);
+    releases.line.silence();
+    let elected = waiter.candidate.says("elected");
+    let lost = releases.candidate.says("lost");
+    // Not a safety assertion: client-go does not check its clock, so a stall can make it late.
+    assert!(lost.acted_ns < elected.mono_ns, "{lost:?} after {elected:?}");
 }
 
 /// Our candidate states more than client-go was told, which an old one would not wait for.

@@ -51,9 +51,11 @@ fn every_form_logs_in_or_says_why_not(server: &Kubernetes) {
         "openssl req -newkey rsa:2048 -nodes -keyout me.key -subj /O=system:masters/CN=me |
          openssl x509 -req -CA issuer.crt -CAkey issuer.key -set_serial 1 -out me.crt",
     );
+    // The server's own certificate, without that of its issuer.
+    shell(server, "openssl x509 -in certs/apiserver.crt -out own.crt");
     let data = |file: &str| shell(server, &format!("base64 {file}"));
     let text = |file: &str| fs::read_to_string(server.dir().join(file)).unwrap();
-    let printed = json!({"status": {"clientCertificateData": text("me.crt"), "clientKeyData": text("me.key")}});
+    let printed = json!({"status": {"clientCertificateData": text("me.crt"), "clientKeyData": text("me.key"), "token": ""}});
     fs::write(server.dir().join("printed"), printed.to_string()).unwrap();
     fs::write(server.dir().join("saved"), format!("\u{feff}{}\r\n", Kubernetes::ADMIN)).unwrap();
     let checks =
@@ -68,6 +70,11 @@ fn every_form_logs_in_or_says_why_not(server: &Kubernetes) {
             &json!({"certificate-authority-data": data("certs/apiserver.crt"), "tls-server-name": "kubernetes"}),
             json!({"client-certificate-data": data("me.crt"), "client-key-data": data("me.key")}),
         ),
+        (
+            &json!({"certificate-authority": "own.crt"}),
+            json!({"tokenFile": "gone", "token": Kubernetes::ADMIN}),
+        ),
+        (&json!({"insecure-skip-tls-verify": "yes"}), admin.clone()),
         (&json!({"insecure-skip-tls-verify": true}), json!({"tokenFile": "saved"})),
         (&trusted, plugin(server, "certificate", &format!("{checks}; cat printed"))),
     ] {

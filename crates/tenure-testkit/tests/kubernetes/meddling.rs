@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use serde_json::json;
 use tenure::Elector;
 use tenure_testkit::{
     PATIENCE, assert_safe,
@@ -33,6 +34,7 @@ fn others_meddle_with_a_lease() {
     let clear = r#"patch lease NAME --type=merge -p {"spec":{"holderIdentity":""}}"#;
     steadily(TTL, |attempt| it_is_waited_out(&server, &format!("cleared-{attempt}"), clear));
     steadily(TTL, |attempt| a_newcomer_is_told_of_a_deletion(&server, &format!("told-{attempt}")));
+    steadily(TTL, |attempt| a_replaced_lease_is_restored(&server, &format!("replaced-{attempt}")));
     what_is_not_ours_to_take_is_refused(&server);
 }
 
@@ -68,6 +70,30 @@ fn it_is_waited_out(server: &Kubernetes, name: &str, words: &str) {
         Duration::from_nanos(next.mono_ns - meddled) >= TTL * 3 / 4,
         "{next:?} after {meddled}"
     );
+}
+
+/// Regression: after `kubectl replace` with an empty Lease, the waiter led at once, and a job's slot
+/// ran again.
+fn a_replaced_lease_is_restored(server: &Kubernetes, name: &str) {
+    let (leader, token, waiter) = pair(server, name);
+    let slot = format!("{token} monday");
+    let annotated = json!({"metadata": {"annotations": {"tenure/slot": slot}}});
+    server
+        .kubectl(
+            &format!("patch lease {name} --type=merge --patch-file=/dev/stdin"),
+            &annotated.to_string(),
+        )
+        .unwrap();
+    leads_on(server, name, &leader);
+    let stopped = leader.signal(rustix::process::Signal::STOP);
+    let empty =
+        format!("{{apiVersion: coordination.k8s.io/v1, kind: Lease, metadata: {{name: {name}}}}}");
+    server.kubectl("replace -f -", &format!("---\n{empty}")).unwrap();
+    let next = waiter.says("elected");
+    assert_safe!(next.token > token);
+    let waited = Duration::from_nanos(next.mono_ns - stopped);
+    assert_safe!(waited >= TTL * 3 / 4, "the waiter led after {waited:?}");
+    assert_eq!(lease(server, name)["metadata"]["annotations"]["tenure/slot"], slot);
 }
 
 fn a_newcomer_is_told_of_a_deletion(server: &Kubernetes, name: &str) {

@@ -2,17 +2,22 @@
 
 use std::{
     io::Write,
-    process::{Command, Stdio},
-    time::Duration,
+    net::TcpListener,
+    process::Stdio,
+    time::{Duration, Instant},
 };
 
 use serde_json::json;
+use tenure::Elector;
 use tenure_testkit::{
     PATIENCE, assert_safe,
     proxy::Proxy,
     servers::Kubernetes,
     stall::steadily,
-    suite::{a_bad_line_makes_no_second_leader, silent_store_costs_the_lease},
+    suite::{
+        a_bad_line_makes_no_second_leader, a_silent_store_has_no_known_leader,
+        silent_store_costs_the_lease,
+    },
 };
 
 use crate::{TTL, candidate, leads_on, program, store, until};
@@ -42,6 +47,7 @@ fn a_bad_line_to_an_api_server() {
             signal,
         );
     });
+    a_silent_store_has_no_known_leader(&store(server.url()), |signal| server.server.signal(signal));
     // As when a load balancer has forgotten its connections.
     steadily(TTL, |attempt| {
         let ((url, proxy), name) = (behind("dead"), format!("dead-{attempt}"));
@@ -92,6 +98,9 @@ fn an_api_server_that_forbids_restarts_and_is_busy() {
 
     let leader = candidate(&url, "busy", "leader", Duration::from_secs(14));
     leader.says("elected");
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    // Its requests time out before any Retry-After has passed.
+    let lister = runtime.block_on(Elector::builder().timeout(TTL / 3).connect(&url)).unwrap();
     server.kubectl("create -f -", NARROW).unwrap();
     // A request whose body does not end keeps the only seat.
     let mut seats = Vec::new();
@@ -102,18 +111,73 @@ fn an_api_server_that_forbids_restarts_and_is_busy() {
         let mut seat = seat.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
         seat.stdin.as_mut().unwrap().write_all(b"{").unwrap();
         seats.push(seat);
-        rejected_writes(server.curl(Kubernetes::ADMIN, "/metrics")) >= 3
+        requests(&server, "PUT", 429) >= 2
     });
+    let begun = Instant::now();
+    for _ in 0..10 {
+        runtime.block_on(lister.elections("")).unwrap_err();
+    }
+    let allowed = begun.elapsed().as_secs() + 1;
     for mut seat in seats {
         seat.kill().and_then(|()| seat.wait()).unwrap();
     }
     leads_on(&server, "busy", &leader);
+    assert!((1..=allowed).contains(&requests(&server, "LIST", 429)), "Retry-After was not obeyed");
 }
 
-fn rejected_writes(mut metrics: Command) -> u32 {
-    let metrics = String::from_utf8(metrics.output().unwrap().stdout).unwrap();
-    let is_it = |line: &&str| {
-        ["code=\"429\"", "resource=\"leases\"", "verb=\"PUT\""].iter().all(|it| line.contains(it))
-    };
-    metrics.lines().find(is_it).map_or(0, |line| line.rsplit(' ').next().unwrap().parse().unwrap())
+/// How many requests for Leases with this verb the API server has answered with this code.
+fn requests(server: &Kubernetes, verb: &str, code: u16) -> u64 {
+    let metrics = server.curl(Kubernetes::ADMIN, "/metrics").output().unwrap().stdout;
+    let labels = [
+        format!("_total{{code=\"{code}\""),
+        format!("verb=\"{verb}\""),
+        "resource=\"leases\"".into(),
+    ];
+    let metrics = String::from_utf8(metrics).unwrap();
+    let lines = metrics.lines().filter(|line| line.starts_with("apiserver_request_total"));
+    let lines = lines.filter(|line| labels.iter().all(|label| line.contains(label)));
+    lines.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
+}
+
+#[test]
+fn a_waiter_reads_little_and_a_leader_outlasts_slow_writes() {
+    let server = Kubernetes::start().unwrap();
+    steadily(TTL, |attempt| {
+        let name = format!("watched-{attempt}");
+        let leader = candidate(&server.url(), &name, "leader", TTL);
+        leader.says("elected");
+        let waiter = candidate(&server.url(), &name, "waiter", TTL);
+        assert_eq!(waiter.says_within("elected", TTL / 3), None);
+        let begun = Instant::now();
+        let before = requests(&server, "GET", 200);
+        assert_eq!(waiter.says_within("elected", TTL), None);
+        let reads = requests(&server, "GET", 200) - before;
+        // A waiter of client-go reads about five times in a lease.
+        assert!(reads as f64 <= 5.0 * begun.elapsed().div_duration_f64(TTL), "{reads} reads");
+    });
+
+    // An admission webhook that never responds delays every write by five seconds.
+    let hangs = TcpListener::bind("127.0.0.1:0").unwrap();
+    let webhook = json!({
+        "apiVersion": "admissionregistration.k8s.io/v1",
+        "kind": "ValidatingWebhookConfiguration",
+        "metadata": {"name": "hangs"},
+        "webhooks": [{
+            "name": "hangs.tenure.test",
+            "clientConfig": {"url": format!("https://{}", hangs.local_addr().unwrap())},
+            "rules": [{
+                "apiGroups": ["coordination.k8s.io"], "apiVersions": ["v1"], "resources": ["leases"],
+                "operations": ["UPDATE"],
+            }],
+            "failurePolicy": "Ignore", "timeoutSeconds": 5, "sideEffects": "None",
+            "admissionReviewVersions": ["v1"],
+        }],
+    });
+    server.kubectl("create -f -", &webhook.to_string()).unwrap();
+    let ttl = Duration::from_secs(18);
+    let leader = candidate(&server.url(), "slow", "leader", ttl);
+    leader.says("elected");
+    assert_eq!(leader.says_within("lost:expired", ttl), None);
+    hangs.set_nonblocking(true).unwrap();
+    assert!(hangs.accept().is_ok(), "the webhook was never called");
 }

@@ -67,6 +67,7 @@ pub(super) struct StoreLine {
     trouble: Option<StoreError>,
     news: VecDeque<News>,
     timeout: Duration,
+    write_timeout: Duration,
     death_proof: DeathProof,
     /// What this process contends for.
     contended: BTreeSet<ElectionName>,
@@ -88,6 +89,7 @@ impl StoreLine {
             _ => Registrar::new(ttl),
         };
         Self {
+            write_timeout: backend.write_timeout().unwrap_or(timeout).min(ttl.get()),
             backend,
             memory,
             registrar,
@@ -213,8 +215,9 @@ impl StoreLine {
     }
 
     fn begin(&mut self, number: u64, step: Step) {
-        let (backend, timeout) = (Arc::clone(&self.backend), self.timeout);
+        let backend = Arc::clone(&self.backend);
         let asked = Subject::by(&step);
+        let timeout = if asked == Subject::Look { self.timeout } else { self.write_timeout };
         self.running.spawn(async move {
             let result = tokio::time::timeout(timeout, run(&*backend, step)).await;
             (number, asked, result.unwrap_or_else(|_| Err(too_slow(timeout))))
@@ -276,7 +279,8 @@ impl StoreLine {
     }
 
     pub(super) fn take(&self, slot: Slot, reply: oneshot::Sender<Result<Slot, StoreError>>) {
-        let (backend, timeout) = (Arc::clone(&self.backend), self.timeout);
+        let backend = Arc::clone(&self.backend);
+        let timeout = self.write_timeout;
         tokio::spawn(async move {
             let taken = tokio::time::timeout(timeout, backend.take(slot)).await;
             // The caller may have gone.

@@ -52,7 +52,7 @@ fn one_pod_of_two_works() {
     stage.ok("cat /etc/hosts names >hosts; mount --bind hosts /etc/hosts");
     for (pod, address) in HOSTS {
         // Each pod has an address of its own.
-        stage.start(pod, &command.replace("0.0.0.0", address));
+        stage.start(pod, &command.replace("[::]", address));
     }
     let works = |stage: &Stage, pod: &str| stage.log(pod).contains(" works");
     stage.until("a pod that works", |stage| HOSTS.iter().any(|(pod, _)| works(stage, pod)));
@@ -98,7 +98,7 @@ fn a_pod_of_the_quorum_that_lost_its_volume_joins_again() {
     let volume = |text: &str, pod: &str| text.replace("/data", &format!("/srv/{pod}/data"));
     for (pod, address) in pods {
         let words = volume(&line(&node["args"]), pod);
-        let words = words.replace("$(POD)", pod).replace("0.0.0.0", address);
+        let words = words.replace("$(POD)", pod).replace("[::]", address);
         let deleted = "if [ -e lost ]; then rm -rf data lost; fi";
         let script = format!("echo $$ >node.pid\n{deleted}\nexec env $(cat /srv/settings) tenure");
         stage.write(&format!("{pod}/node"), &format!("#!/bin/sh\n{script} {words}\n"));

@@ -32,6 +32,8 @@ pub struct Errand {
     requests: u32,
     /// When its latest request left, and the version on which that rests.
     sent: (Moment, Option<u64>),
+    /// The latest write repairs the lease; the errand's own write is still to come.
+    is_repairing: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,7 +84,8 @@ pub struct Verdict {
 
 impl From<Wish> for Errand {
     fn from(wish: Wish) -> Self {
-        Self { wish, progress: Progress::Begun, requests: 0, sent: (Moment::default(), None) }
+        let sent = (Moment::default(), None);
+        Self { wish, progress: Progress::Begun, requests: 0, sent, is_repairing: false }
     }
 }
 
@@ -111,7 +114,15 @@ impl Errand {
         }
         self.requests += 1;
         self.sent = (now, version);
-        match self.write(judge, now) {
+        // Observers never write, and a renewal must not wait for another write.
+        let repair =
+            judge.repair(now).filter(|_| !matches!(self.wish, Wish::Look | Wish::Renew(..)));
+        self.is_repairing = repair.is_some();
+        let write = match judge.lease().zip(repair) {
+            Some((lease, edit)) => Ok(Some(Move::Write(lease.document.clone(), edit))),
+            None => self.write(judge, now),
+        };
+        match write {
             Ok(Some(write)) if may_write => write,
             _ if self.progress != Progress::Informed => Move::Read,
             Err(refusal) => Move::End(Err(refusal)),
@@ -132,8 +143,12 @@ impl Errand {
                     judge.renewed = judge.renewed.max(Some((hold.token, sent)));
                 }
                 judge.answered(Some(lease), sent, now);
-                // To make the lease is nobody's wish.
-                if base.is_some() { Progress::Written } else { Progress::Informed }
+                // Creating or repairing the lease only prepares the requested write.
+                if base.is_some() && !self.is_repairing {
+                    Progress::Written
+                } else {
+                    Progress::Informed
+                }
             }
             Reply::Conflict => Progress::Refuted,
         };

@@ -30,8 +30,10 @@ pub struct Lease<T> {
 /// Who holds a lease, by its own word.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Holder {
-    /// The lease is new, or was released: perhaps in favour of this candidate.
+    /// The lease was released, perhaps in favour of this candidate.
     Nobody(Option<CandidateId>),
+    /// The lease has no holder and no sign of a release: it is new, or somebody overwrote it.
+    Blank,
     /// Somebody whose name is lost may believe in it for this long.
     Nameless(Duration),
     /// A candidate of Tenure.
@@ -40,19 +42,32 @@ pub enum Holder {
     Stranger(SessionId, Leader),
 }
 
+impl<T> Lease<T> {
+    /// Whether this version shows that the `earlier` one was deleted or overwritten, and not
+    /// changed by an elector. Its holder may still be working then.
+    pub(super) fn erases(&self, earlier: &Self) -> bool {
+        self.object != earlier.object
+            || self.token < earlier.token
+            || (self.holder == Holder::Blank && self.stamp != earlier.stamp)
+    }
+}
+
 impl Holder {
     /// For how long after its last write the holder may believe that it leads.
     pub(super) fn lasts(&self) -> Duration {
         match self {
-            Self::Nobody(_) => Duration::ZERO,
+            Self::Nobody(_) | Self::Blank => Duration::ZERO,
             Self::Nameless(length) => *length,
-            Self::Candidate(_, leader) | Self::Stranger(_, leader) => leader.ttl.get(),
+            Self::Candidate(_, leader) => leader.ttl.get(),
+            // With ReleaseOnCancel, client-go stops its work only after the release has timed out
+            // too: RetryPeriod + 2 * RenewDeadline, which is 22 s for its default lease of 15 s.
+            Self::Stranger(_, leader) => leader.ttl.get() * 2,
         }
     }
 
     pub(super) fn tenure(&self) -> Option<(SessionId, &Leader)> {
         match self {
-            Self::Nobody(_) | Self::Nameless(_) => None,
+            Self::Nobody(_) | Self::Blank | Self::Nameless(_) => None,
             Self::Candidate(session, leader) | Self::Stranger(session, leader) => {
                 Some((*session, leader))
             }
@@ -78,9 +93,11 @@ pub enum Edit {
     Release(Option<CandidateId>),
     /// This slot is taken.
     Slot(Slot),
+    /// A blank lease gets back what was erased, so that processes that start later wait too.
+    Restore(Estate),
 }
 
-/// What a new lease takes over from a deleted one, as far as this process knew that.
+/// What a lease takes over from a deleted or overwritten one, as far as this process knew that.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Estate {
     /// For how long the deleted lease's holder may still believe in it: see [`Holder::Nameless`].

@@ -42,8 +42,10 @@ pub struct Judge<T> {
     stamped: Moment,
     /// From when on the lease's holder does not believe in it.
     held_until: Moment,
-    /// From when on the holder of a deleted lease does not believe in it.
+    /// From when on the holder of a deleted or overwritten lease does not believe in it.
     barred_until: Moment,
+    /// The slot of a deleted or overwritten lease, until the store has it or a later one again.
+    erased_slot: Option<Slot>,
     /// The lease looked abandoned at first sight, and has not changed since.
     is_abandoned: bool,
     /// The latest holder of another elector, the length that it stated, and until when its like
@@ -67,6 +69,7 @@ impl<T> Judge<T> {
             stamped: Moment::default(),
             held_until: Moment::default(),
             barred_until: Moment::default(),
+            erased_slot: None,
             is_abandoned: false,
             stranger: None,
             renewed: None,
@@ -100,7 +103,7 @@ impl<T> Judge<T> {
             Some(lease) => _ = self.told(lease, now),
             None if self.lease().is_none() => {}
             None if is_newest => {
-                self.mourn(now);
+                self.on_erased(now);
                 (self.is_deleted, self.learnt) = (true, now);
             }
             None => return false,
@@ -109,9 +112,11 @@ impl<T> Judge<T> {
     }
 
     fn accept(&mut self, lease: Lease<T>, now: Moment) {
-        if self.lease().is_some_and(|known| known.object != lease.object) {
-            self.mourn(now);
+        if self.lease().is_some_and(|known| lease.erases(known)) {
+            self.on_erased(now);
         }
+        self.erased_slot
+            .take_if(|erased| lease.slot.as_ref().is_some_and(|stored| stored.name >= erased.name));
         let known = self.lease();
         let is_news = known.is_none_or(|known| known.version != lease.version);
         let is_same = known.is_some_and(|known| {
@@ -140,9 +145,10 @@ impl<T> Judge<T> {
         (self.latest, self.is_deleted) = (Some(lease), false);
     }
 
-    /// The lease was deleted. It may have been renewed or taken after it was last seen, so the
-    /// time counts from now.
-    fn mourn(&mut self, now: Moment) {
+    /// The lease was deleted or overwritten. It may have been renewed or taken after it was last
+    /// seen, so the wait starts now.
+    fn on_erased(&mut self, now: Moment) {
+        self.erased_slot = self.slot();
         let stated = self.latest.as_ref().map(|lease| lease.holder.lasts()).unwrap_or_default();
         self.barred_until = self.barred_until.max(now + stated.max(self.ttl.get()));
     }
@@ -194,7 +200,15 @@ impl<T> Judge<T> {
     }
 
     fn slot(&self) -> Option<Slot> {
-        self.latest.as_ref().and_then(|lease| lease.slot.clone())
+        self.erased_slot.clone().or_else(|| self.latest.as_ref()?.slot.clone())
+    }
+
+    /// The write that puts back what was erased, if one is needed.
+    fn repair(&self, now: Moment) -> Option<Edit> {
+        if self.lease()?.holder == Holder::Blank && now < self.barred_until {
+            return Some(Edit::Restore(self.estate(now)));
+        }
+        self.erased_slot.clone().map(Edit::Slot)
     }
 
     /// How the election stands, as far as is known.

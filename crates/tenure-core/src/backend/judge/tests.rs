@@ -96,10 +96,9 @@ fn a_deleted_lease_is_waited_out_from_when_it_was_missed() {
 fn tokens_rise_through_a_restore_for_those_who_remember() {
     let judge = &mut Judge::new(ttl(10));
     judge.told(Lease { token: Token::new(900), ..held(901, 1) }, at(1_000));
-    assert_eq!(
-        granted(&contend(judge, Some(lease(20, 0, Holder::Nobody(None))), 2_000)),
-        Some(902)
-    );
+    let restored = lease(20, 0, Holder::Nobody(None));
+    assert_eq!(granted(&contend(judge, Some(restored.clone()), 2_000)), None);
+    assert_eq!(granted(&contend(judge, Some(restored), 12_000)), Some(902));
 }
 
 #[test]
@@ -130,4 +129,38 @@ fn one_write_serves_the_renewals_that_were_asked_for_before_it() {
     first.heard(judge, Reply::Written(held(11, 2)), at(1_500));
     assert!(matches!(second.next(judge, at(1_500)), Move::End(Ok(Verdict { written: true, .. }))));
     assert_eq!(third.next(judge, at(1_500)), Move::Write((), Edit::Renew));
+}
+
+#[test]
+fn an_overwritten_lease_is_waited_out_and_gets_its_token_and_slot_back() {
+    let election = ElectionName::new("x").unwrap();
+    let slot = Some(Slot { election, name: Value::new("monday").unwrap(), token: Token::new(7) });
+    let judge = &mut Judge::new(ttl(10));
+    judge.told(Lease { slot: slot.clone(), ..held(10, 1) }, at(1_000));
+    let blank = Lease { token: Token::default(), ..lease(11, 0, Holder::Blank) };
+    let estate = Estate { held_for: Some(ttl(10).get()), token: Token::new(7), slot: slot.clone() };
+    assert_eq!(contend(judge, Some(blank), 2_000), Move::Write((), Edit::Restore(estate)));
+
+    // A process that never saw the slot has taken the lease first.
+    let next = contend(judge, Some(held(12, 2)), 3_000);
+    assert_eq!(next, Move::Write((), Edit::Slot(slot.clone().unwrap())));
+    let released = Lease { slot, ..lease(14, 3, Holder::Nobody(None)) };
+    assert_eq!(granted(&contend(judge, Some(released.clone()), 11_999)), None);
+    assert_eq!(granted(&contend(judge, Some(released), 12_000)), Some(15));
+}
+
+#[test]
+fn a_blank_lease_that_was_never_seen_held_is_taken_at_once() {
+    let judge = &mut Judge::new(ttl(10));
+    judge.told(lease(10, 0, Holder::Blank), at(1_000));
+    assert_eq!(granted(&contend(judge, Some(lease(11, 0, Holder::Blank)), 1_001)), Some(12));
+}
+
+#[test]
+fn a_holder_of_another_elector_is_waited_out_for_two_leases() {
+    let foreign = lease(10, 1, Holder::Stranger(session(3), leader(15)));
+    let judge = &mut Judge::new(ttl(10));
+    judge.told(foreign.clone(), at(1_000));
+    assert_eq!(granted(&contend(judge, Some(foreign.clone()), 30_999)), None);
+    assert_eq!(granted(&contend(judge, Some(foreign), 31_000)), Some(11));
 }
