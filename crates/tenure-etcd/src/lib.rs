@@ -71,6 +71,12 @@ async fn open(
     let shortest = loop {
         match probe(&shared, connect).await {
             Ok(shortest) => break shortest,
+            // On a slow etcd the probe's short lease can expire before it is used.
+            Err(failure) if failure.is_unknown_lease() || failure.is_known_lease() => {
+                let why =
+                    String::from("it is so slow that a short lease expired before its first use");
+                return Err(ConnectError::Unavailable { store: target.shown(), why });
+            }
             Err(Failure::Answered(status)) => {
                 let StoreError::Refused { why } = Failure::Answered(status).told() else {
                     continue;
@@ -153,7 +159,8 @@ fn away(why: &str) -> String {
     } else if why.contains("refused") {
         "is it running, and is the port right?"
     } else if why.contains("http2") || why.contains("frame") || why.contains("broken pipe") {
-        "another service may be listening there, or etcd with TLS (then write etcds://)"
+        "another service may be listening there, or etcd with TLS (then write etcds://). http:// \
+         selects etcd; for Tenure nodes write tenure://HOST:7400"
     } else if why.contains("tls handshake") {
         "it may speak without TLS (then write etcd://)"
     } else {

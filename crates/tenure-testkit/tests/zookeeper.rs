@@ -10,17 +10,21 @@ use std::{
     time::{Duration, Instant},
 };
 
+use rustix::process::Signal;
 use tenure::{Elector, Error};
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, SessionId, Value,
-    backend::{Backend, Bid, Change, Connect},
+    backend::{Backend, Bid, Change, Connect, StoreError},
     timing::Ttl,
 };
 use tenure_testkit::{
     PATIENCE, assert_safe,
     candidate::Candidate,
     servers::{ZooKeeper, free_port},
-    suite::{Store, conforms, never_two_leaders_through, silent_store_costs_the_lease},
+    suite::{
+        Store, a_silent_store_has_no_known_leader, conforms, never_two_leaders_through,
+        silent_store_costs_the_lease,
+    },
 };
 use zookeeper_client::Client;
 
@@ -80,7 +84,9 @@ async fn client(zookeeper: &ZooKeeper) -> Client {
 async fn one_server_conforms() {
     let dir = tempfile::tempdir().unwrap();
     let zookeeper = start(dir.path(), 1);
-    conforms(&store(&zookeeper, TTL), program()).await;
+    // The client library reconnects, with a backoff, after a quarter of the session in silence. So a
+    // pause of the JVM, which `steadily` does not see, can cost a lease of a second at 450 ms.
+    conforms(&store(&zookeeper, TTL * 2), program()).await;
 }
 
 #[tokio::test]
@@ -122,9 +128,30 @@ fn a_leader_of_the_ensemble_that_is_killed_makes_no_second_leader() {
 fn a_silent_server_costs_the_lease() {
     let dir = tempfile::tempdir().unwrap();
     let zookeeper = start(dir.path(), 1);
-    silent_store_costs_the_lease(&store(&zookeeper, TTL), program(), "silent", |signal| {
-        zookeeper.signal(signal);
-    });
+    let signal = |signal| zookeeper.signal(signal);
+    silent_store_costs_the_lease(&store(&zookeeper, TTL), program(), "silent", signal);
+    a_silent_store_has_no_known_leader(&store(&zookeeper, TTL), signal);
+}
+
+/// Regression: the end of the session that only reads counted as a refusal, which is fatal while
+/// connecting, for a job that takes its slot, and for a command that does not wait.
+#[tokio::test]
+async fn a_pause_that_ends_the_reading_session_is_no_refusal() {
+    let dir = tempfile::tempdir().unwrap();
+    let zookeeper = start(dir.path(), 1);
+    let backend = backend(&zookeeper.url(), TTL).await;
+    let look = || backend.look(vec![ElectionName::new("e").unwrap()]);
+    zookeeper.signal(Signal::STOP);
+    // The client library gives the session up after 7/5 of its length.
+    let paused = Instant::now();
+    while paused.elapsed() < TTL * 2 {
+        let error = look().await.unwrap_err();
+        assert!(matches!(error, StoreError::Unavailable { .. }), "{error:?}");
+    }
+    zookeeper.signal(Signal::CONT);
+    while let Err(error) = look().await {
+        assert!(paused.elapsed() < PATIENCE, "{error}");
+    }
 }
 
 #[tokio::test]

@@ -131,15 +131,16 @@ async fn close(way: Contact, mut client: Client) {
 
 type Connecting = Pin<Box<dyn Future<Output = Result<Client, Error>> + Send>>;
 
-/// A failure, and what it means for the session.
+/// Whether this client's session has ended, so that a retry needs a new client.
+fn is_session_over(error: &Error) -> bool {
+    matches!(error, Error::SessionExpired | Error::SessionMoved | Error::ClientClosed)
+}
+
+/// Converts an error of a request. `session` is none for the connection that only reads, which is
+/// replaced when its session ends.
 pub(crate) fn told(error: &Error, session: Option<SessionId>) -> StoreError {
-    let over = matches!(error, Error::SessionExpired | Error::SessionMoved | Error::ClientClosed);
     match (error, session) {
-        (_, Some(session)) if over => StoreError::NoSession { session },
-        // Not to be repeated on the same connection.
-        (_, None) if over => {
-            StoreError::Refused { why: format!("{error}; the next attempt connects anew") }
-        }
+        (_, Some(session)) if is_session_over(error) => StoreError::NoSession { session },
         (Error::NoAuth | Error::AuthFailed, _) => StoreError::Refused {
             why: String::from(
                 "this user may not write there; check the user and the password in the URL, and \
@@ -323,7 +324,7 @@ impl Ensemble {
 /// threads as soon as it borrows anything.
 macro_rules! persist {
     ($ensemble:expr, $session:expr, $work:expr) => {{
-        let patience = $ensemble.patience($session);
+        let mut patience = $ensemble.patience($session);
         loop {
             match patience.bound($work).await {
                 Ok(done) => break Ok(done),
@@ -348,11 +349,17 @@ pub(crate) struct Patience {
 impl Patience {
     /// One attempt.
     pub(crate) async fn bound<T>(
-        &self,
+        &mut self,
         attempt: impl Future<Output = Result<T, Error>> + Send,
     ) -> Result<T, StoreError> {
         match timeout_at(self.until, attempt).await {
-            Ok(result) => result.map_err(|error| told(&error, self.session)),
+            Ok(result) => result.map_err(|error| {
+                if is_session_over(&error) {
+                    // No retry on this client can succeed.
+                    self.until = Instant::now();
+                }
+                told(&error, self.session)
+            }),
             Err(_) => {
                 let why = format!("nothing came within {}", Span(self.limit));
                 Err(StoreError::Unavailable { why })
