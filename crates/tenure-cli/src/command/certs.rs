@@ -17,7 +17,7 @@ use tenure_command::{
     help::epilogue,
     output::{Output, json, time},
 };
-use tenure_core::{NodeName, WallTime};
+use tenure_core::{NodeName, WallTime, backend::Pem};
 use tenure_quorum::{
     clock,
     tls::{self, Bearer, Certificate, Files},
@@ -154,7 +154,7 @@ pub(crate) fn run(args: CertsArgs, output: Output) -> Outcome {
 
 fn init(dir: &Path, now: WallTime, valid: Duration, renew: bool, output: Output) -> Outcome {
     let (certificate, key) = (dir.join("ca.crt"), dir.join("ca.key"));
-    let old = std::fs::read_to_string(&certificate).unwrap_or_default();
+    let old = files::read(&certificate, Pem::Certificates).unwrap_or_default();
     if !renew && (certificate.exists() || key.exists()) {
         return Err(Failure::new(
             Exit::Conflict,
@@ -213,7 +213,8 @@ impl Authority {
         let Some(own) = own.into_iter().next() else {
             return Err(unusable(&format!("{} is empty", certificate.display())));
         };
-        let (trusted, key) = (files::read(&certificate)?, files::read(&key)?);
+        let trusted = files::read(&certificate, Pem::Certificates)?;
+        let key = files::read(&key, Pem::Key)?;
         Ok(Self { dir: dir.to_owned(), trusted, certificate: own, key })
     }
 }

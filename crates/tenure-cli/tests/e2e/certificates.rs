@@ -178,6 +178,12 @@ fn certificates_are_made_shown_and_never_replaced_by_mistake() {
     let whom: Vec<_> = all.as_array().unwrap().iter().map(|one| one["for"].as_str()).collect();
     assert_eq!(whom, [None, Some("node n1"), Some("node n2")]);
 
+    // As PowerShell saves them.
+    for file in ["ca.crt", "ca.key"].map(|name| place.join(name)) {
+        let text = format!("\u{feff}{}", fs::read_to_string(&file).unwrap());
+        fs::write(file, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>())
+            .unwrap();
+    }
     certs("issue --client short --valid 1s").ok();
     let own = place.join("short/tls.crt");
     let looked = |code| tenure(&format!("certs show {}", own.display())).run().code == Some(code);

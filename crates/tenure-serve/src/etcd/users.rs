@@ -62,14 +62,13 @@ impl Users {
                     format!("line {} is in another encoding: save the file as UTF-8", index + 1);
                 return Err(io::Error::new(io::ErrorKind::InvalidData, why));
             }
-            match line.split_once(':') {
-                Some((user, password)) if !user.is_empty() && !password.is_empty() => {
-                    passwords.insert(user.to_owned(), password.to_owned());
-                }
-                _ => {
-                    let why = format!("line {} is not user:password", index + 1);
-                    return Err(io::Error::new(io::ErrorKind::InvalidData, why));
-                }
+            let invalid = |why: &str| {
+                io::Error::new(io::ErrorKind::InvalidData, format!("line {} {why}", index + 1))
+            };
+            let (user, password) = parse_line(line).map_err(invalid)?;
+            let earlier = passwords.insert(user.to_owned(), password.to_owned());
+            if earlier.is_some_and(|earlier| earlier != password) {
+                return Err(invalid(&format!("gives the user {user} a second password")));
             }
         }
         if passwords.is_empty() {
@@ -178,6 +177,29 @@ impl Users {
     }
 }
 
+/// Splits `user:password`. What other formats would strip or decode is an error, and never a part of
+/// the password. An error continues "line N", and never quotes the line.
+fn parse_line(line: &str) -> Result<(&str, &str), &'static str> {
+    let pair =
+        line.split_once(':').filter(|(user, password)| !user.is_empty() && !password.is_empty());
+    let (user, password) = pair.ok_or("is not user:password")?;
+    // The forms of crypt(3), htpasswd and LDAP.
+    let hashes = [
+        "$1$", "$2a$", "$2b$", "$2y$", "$5$", "$6$", "$y$", "$apr1$", "$argon2", "{SHA}", "{SSHA}",
+    ];
+    if user.ends_with(char::is_whitespace) || password.starts_with(char::is_whitespace) {
+        Err("has a space next to the colon: write user:password")
+    } else if password.split_whitespace().skip(1).any(|word| word.starts_with('#')) {
+        Err("ends with a comment: put comments on lines of their own")
+    } else if [line, user, password].into_iter().any(crate::is_quoted) {
+        Err("has quotes, which would become part of the login: remove them")
+    } else if hashes.iter().any(|prefix| password.starts_with(prefix)) {
+        Err("has a password hash: write the password itself")
+    } else {
+        Ok((user, password))
+    }
+}
+
 /// What a user shows. It ends with the password, and tells nobody what that is.
 fn token(secret: &[u8], user: &str, password: &str) -> Option<String> {
     let key = OkmBlock::new(secret.get(..SECRET)?);
@@ -255,6 +277,25 @@ mod tests {
     #[test]
     fn a_line_without_a_password_is_refused() {
         assert!(users("line", "root\n").unwrap_err().to_string().contains("line 1"));
+    }
+
+    #[test]
+    fn quotes_comments_hashes_and_duplicates_never_become_the_password() {
+        for (text, cause) in [
+            ("root: hunter2", "space"),
+            ("root :hunter2", "space"),
+            ("root:\"hunter2\"", "quotes"),
+            ("'root:hunter2'", "quotes"),
+            ("root:hunter2  # the admin", "comment"),
+            ("root:$2y$05$hunter2", "hash"),
+            ("root:hunter2\nroot:hunter3", "line 2 gives the user root a second"),
+        ] {
+            let why = users("misread", text).unwrap_err().to_string();
+            assert!(why.contains(cause) && !why.contains("hunter"), "{text}: {why}");
+        }
+        let odd = users("odd", "a:x#y\na:x#y\nb:two words\nc:it's\nd:$ecret\ne:#1").unwrap();
+        let passwords: Vec<_> = odd.passwords.unwrap().into_values().collect();
+        assert_eq!(passwords, ["x#y", "two words", "it's", "$ecret", "#1"]);
     }
 
     #[tokio::test]

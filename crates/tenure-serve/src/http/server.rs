@@ -233,6 +233,18 @@ fn read(path: &PathBuf) -> Result<Token, BindError> {
         lines.retain(|line| !line.starts_with('#'));
     }
     let secret = if let [secret] = lines[..] { secret } else { "" };
+    // Base64 has `=` only at the end.
+    let assignment = secret.trim_end_matches('=').split_once('=');
+    let is_variable = |name: &str| {
+        let is_upper_case = name.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_');
+        (is_upper_case && name.len() > 2) || name.to_ascii_lowercase().ends_with("token")
+    };
+    if assignment.is_some_and(|(name, _)| is_variable(name)) || crate::is_quoted(secret) {
+        return Err(failed(String::from("write only the token, without quotes or NAME=")));
+    }
+    if secret.starts_with('#') {
+        tracing::warn!(path = %path.display(), "the only line begins with #, and is used as the token");
+    }
     if secret.len() < SHORTEST || !secret.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(failed(format!(
             "a token is one word of at least {SHORTEST} letters and digits"
@@ -355,6 +367,10 @@ mod tests {
         for (bytes, is_good) in [
             // As PowerShell saves it.
             (wide, true),
+            (b"TOKEN=0123456789abcdef\n".to_vec(), false),
+            (b"\"0123456789abcdef\"\n".to_vec(), false),
+            (b"0123456789abcdef # for the monitor\n".to_vec(), false),
+            (b"MDEYMZQNJCOWFIYRLZGA==\n".to_vec(), true),
             (b"# for the monitor\n\n0123456789abcdef\n".to_vec(), true),
             (b"0123456789abcdef\n0123456789abcdeg\n".to_vec(), false),
         ] {

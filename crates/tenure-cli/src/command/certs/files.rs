@@ -8,6 +8,7 @@ use std::{
 };
 
 use tenure_command::error::{Failure, Outcome};
+use tenure_core::backend::{Pem, pem};
 
 /// For everybody: a certificate lets others trust its owner, not speak as it.
 pub(super) const PUBLIC: u32 = 0o644;
@@ -36,9 +37,11 @@ pub(super) fn write(path: &Path, text: &str, mode: u32) -> Outcome<()> {
     written().map_err(|error| failed("write", path, &error))
 }
 
-/// Reads a text.
-pub(super) fn read(path: &Path) -> Outcome<String> {
-    fs::read_to_string(path).map_err(|error| failed("read", path, &error))
+/// Reads a certificate or key in any form that `--certs` accepts, as plain PEM.
+pub(super) fn read(path: &Path, what: Pem) -> Outcome<String> {
+    let plain = fs::read(path).and_then(|bytes| pem(&bytes, what).map_err(io::Error::other));
+    let plain = plain.map_err(|error| failed("read", path, &error))?;
+    Ok(String::from_utf8_lossy(&plain).into_owned())
 }
 
 fn failed(what: &str, path: &Path, error: &io::Error) -> Failure {

@@ -208,9 +208,14 @@ pub(super) fn connect(
     let bad = |why: String| connect.url.refused(why);
     let unusable = |why: String| ConnectError::Unusable { store: connect.url.to_string(), why };
     let (path, former) = directories(connect.url.expose()).map_err(bad)?;
-    let directory = match only_looks {
-        true => Directory::existing(path, former).map_err(bad)?,
-        false => Directory::open(path, former).map_err(unusable)?,
+    let directory = if only_looks {
+        Directory::existing(path, former).map_err(bad)?
+    } else {
+        // Releases before percent-decoding may have created it under another spelling.
+        if !names::spellings(&path).iter().any(|spelled| spelled.is_dir()) {
+            names::check_new(&path).map_err(bad)?;
+        }
+        Directory::open(path, former).map_err(unusable)?
     };
     let hints = Hints::of(directory.path());
     let open = Arc::<OpenFiles>::default();

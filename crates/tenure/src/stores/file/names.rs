@@ -69,6 +69,24 @@ pub(super) fn path(text: &str) -> PathBuf {
     decoded(text).map_or_else(|| PathBuf::from(text), |bytes| OsString::from_vec(bytes).into())
 }
 
+/// Checks the part of a path that does not exist yet. A template that nobody expanded, or a stray
+/// comma, would otherwise create a second directory with elections and leaders of its own.
+pub(super) fn check_new(path: &Path) -> Result<(), String> {
+    const PUNCTUATION: &str = "._-+=:@~#&'()";
+    let is_valid = |c: char| c.is_alphanumeric() || c == ' ' || PUNCTUATION.contains(c);
+    let missing = path.ancestors().take_while(|path| matches!(path.try_exists(), Ok(false)));
+    for name in missing.filter_map(Path::file_name).map(|name| name.to_string_lossy()) {
+        if let Some(invalid) = name.chars().find(|c| !is_valid(*c)) {
+            return Err(format!(
+                "the directory {name:?} does not exist, and the {invalid:?} in its name looks like \
+                 a typo or an unexpanded template. A new name may contain letters, digits, spaces \
+                 and {PUNCTUATION}; for any other, create the directory first"
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// How a URL may spell that path: with its blanks encoded, or with all that is not plain.
 pub(super) fn spellings(path: &Path) -> [PathBuf; 2] {
     let blanks = |byte: u8| byte == b' ';

@@ -333,3 +333,24 @@ fn a_url_names_a_directory_and_where_it_was_before() {
         assert!(directories(wrong).is_err(), "{wrong}");
     }
 }
+
+/// Regression: each of these made a second directory, in which a second instance led.
+#[tokio::test]
+async fn no_directory_is_created_for_a_template_or_a_stray_comma() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = |name: &str| {
+        let url = format!("file://{}/{name}", dir.path().display()).into();
+        let process = Incarnation::from_random(1);
+        let ttl = Ttl::new(SECOND).unwrap();
+        connect(&Connect { url, process, ttl, timeout: SECOND, only_looks: false }, false).map(drop)
+    };
+    for name in ["jobs,", "{{ env }}/jobs", "jobs-%i", "${ENV}", "<env>/jobs", "jobs*"] {
+        let why = open(name).unwrap_err().to_string();
+        assert!(why.contains("create the directory first"), "{name}: {why}");
+    }
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+    std::fs::create_dir(dir.path().join("old,")).unwrap();
+    for name in ["old,", "old,/new", "Größe (2)/a_b-c.d"] {
+        assert_eq!(open(name), Ok(()), "{name}");
+    }
+}
