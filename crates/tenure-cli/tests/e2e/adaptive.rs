@@ -69,7 +69,8 @@ fn nodes_wait_for_the_quorums_leader_as_long_as_what_they_measure_says() {
         }
     };
 
-    let all_wait_less = || names.iter().all(|name| waits(&cluster, name) < LONGEST);
+    // A node waits between once and twice its timeout, and a split vote costs a second round.
+    let all_wait_less = || names.iter().all(|name| waits(&cluster, name) < LONGEST / 4.0);
     until("nothing was wrong, and they waited as long as ever", &all_wait_less);
     let leader = cluster.raft_leader();
     let beat = status(&cluster, &leader)["heartbeat_ms"].as_f64().unwrap();

@@ -402,7 +402,7 @@ impl Contender {
 
     fn opened(&mut self, outcome: &Outcome, now: Moment) {
         match outcome {
-            // So late that the lease is over already: take a fresh one.
+            // So late that little or nothing is left of the lease: take a fresh one.
             Outcome::Done if !self.lifeline.opened(now) => {
                 return self.lose_session(Loss::Expired, now);
             }

@@ -133,7 +133,7 @@ impl Lifeline {
     }
 
     /// The store opened it. False when so much time has passed since the request was first
-    /// sent that the lease is over already.
+    /// sent that the lease is over already, or that a fresh session is the better start.
     pub(super) fn opened(&mut self, now: Moment) -> bool {
         let State::Opening { session, first_sent, .. } = self.state else { return false };
         self.stillborn += 1;
@@ -156,7 +156,10 @@ impl Lifeline {
             // would ever begin.
             self.pace.lost(now.since(first_sent));
         }
-        in_time
+        // The request waited for the store to come up. A tenure that began under what is left of
+        // this lease could end before its first renewal is answered.
+        let mostly_spent = now.since(first_sent) > self.ttl().get() / 2;
+        in_time && (!mostly_spent || self.stillborn > 1)
     }
 
     /// Takes over a session that another contender has opened. Nothing is believed until a renewal is
@@ -389,6 +392,19 @@ impl Lifeline {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_session_that_opens_with_less_than_half_its_lease_is_replaced_once() {
+        let mut lifeline = Lifeline::new(Ttl::try_from(1_000).unwrap().into(), Drift::default());
+        let mut now = Moment::from_nanos(1);
+        let mut is_kept = || {
+            lifeline.begin(Incarnation::from_random(1), now);
+            now = now + Duration::from_millis(900);
+            lifeline.opened(now)
+        };
+        assert!(!is_kept());
+        assert!(is_kept(), "a store that is always this slow can still be used");
+    }
 
     #[test]
     fn a_store_that_needs_longer_than_a_lease_to_open_one_is_asked_for_a_longer_one() {
