@@ -7,7 +7,7 @@ use tenure_protocol::wire::{ClientFrame, NodeFrame};
 use tenure_replica::{Opened, PeerFrame, Snapshot};
 
 /// A process in the world: a node with a log, or a candidate, observer, operator or relay.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Actor {
     Node(usize),
     Process(usize),
@@ -42,8 +42,10 @@ pub(crate) enum Happening {
     Died { process: Incarnation, node: Option<NodeId>, who: Actor },
     /// Time to try to connect, for a node to this node.
     Dial(NodeId),
-    /// Time for a client to try to connect, to the next node in its list.
-    Connect,
+    /// The handshake of a client's attempt with this id would end now.
+    Connect(u64),
+    /// That attempt times out.
+    ConnectTimeout(u64),
     /// The application does something.
     Act(Act),
 }

@@ -163,6 +163,12 @@ kinds! {
     MemberAdded = "node added",
     /// A node was removed.
     MemberRemoved = "node removed",
+    /// A majority was down for up to a minute.
+    Outage = "long outage",
+    /// A stopped node's disk was reverted to an earlier copy.
+    DiskReverted = "disk reverted",
+    /// All disks were wiped, and the cluster was founded again.
+    Refounded = "cluster founded again",
     /// A store's answer took longer than usual.
     AnswerLate = "store: answer late",
     /// A store's answer came when nobody waited for it any more.

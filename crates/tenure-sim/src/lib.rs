@@ -1,5 +1,5 @@
 //! A simulator that hunts for two leaders: whole clusters on one thread, from one seed, in
-//! virtual true time, running the real replica, ledger and contender.
+//! virtual true time, running the real replica, ledger, contender and finder.
 //!
 //! - `world`: hosts with clocks of their own rate, connections, disks, processes, operators;
 //! - `faults`: what goes wrong, drawn from the seed, and counted;
@@ -36,3 +36,4 @@ pub use report::Report;
 pub use run::{Outcome, run};
 pub use scale::{Grown, Meter, Part, Size, scale};
 pub use stores::{Store, StoreMutant, run_store};
+pub use world::Scenario;

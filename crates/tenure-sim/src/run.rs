@@ -5,7 +5,12 @@ use std::{
     thread,
 };
 
-use crate::{faults::Counts, invariants::Violation, mutant::Mutant, world::World};
+use crate::{
+    faults::Counts,
+    invariants::Violation,
+    mutant::Mutant,
+    world::{Scenario, World},
+};
 
 /// What one seed gave.
 #[derive(Debug, Clone)]
@@ -97,9 +102,16 @@ pub(crate) fn judged<T>(
 /// Runs one seed; with `readable`, the trace is kept.
 #[must_use]
 pub fn run(seed: u64, mutant: Option<Mutant>, readable: bool) -> Outcome {
-    let mut world = World::new(seed, mutant, readable);
+    let scenario = Scenario::of(seed, mutant);
+    let mut world = match scenario {
+        Some(scenario) => scenario.world(seed, mutant, readable),
+        None => World::new(seed, mutant, readable),
+    };
     let start = world.now;
-    let ended = catch_unwind(AssertUnwindSafe(|| world.run()));
+    let ended = catch_unwind(AssertUnwindSafe(|| match scenario {
+        Some(scenario) => world.play(scenario),
+        None => world.run(),
+    }));
     let (violation, ending) = judged(ended, world.now);
     if violation.is_some() {
         world.show_all();

@@ -1,7 +1,7 @@
 //! A few hundred seeds with every change; `cargo xtask sim` runs more of them.
 #![allow(clippy::print_stdout)] // the report is read when a seed fails
 
-use tenure_sim::{Report, Store, hunt, run, run_store};
+use tenure_sim::{Report, Scenario, Store, hunt, run, run_store};
 
 const SEEDS: u64 = 150;
 
@@ -51,6 +51,15 @@ fn all_invariants_hold_on_the_first_seeds() {
     assert_eq!(report.failures, 0, "{report}");
     assert_eq!(report.seeds, SEEDS);
     assert!(report.grants > 0 && report.fenced_off > 0, "{report}");
+}
+
+#[test]
+fn outages_reverted_disks_and_new_foundings_end_as_promised() {
+    for scenario in Scenario::ALL {
+        let stop = |nth: u64, _: &Report| nth >= 30;
+        let report = hunt(0, 2, &|nth| run(scenario.seed(nth), None, false), &stop);
+        assert_eq!(report.failures, 0, "{scenario:?}:\n{report}");
+    }
 }
 
 #[test]

@@ -84,6 +84,8 @@ pub(crate) struct Law {
     pub(crate) records: RecordsKept,
     pub(crate) stops: MachineRuns,
     pub(crate) liveness: Liveness,
+    /// Set once a disk was reverted. Most invariants no longer hold then.
+    fork: Option<Verdict>,
 }
 
 impl Law {
@@ -105,11 +107,16 @@ impl Law {
             records: RecordsKept::new(lying),
             stops: MachineRuns::default(),
             liveness: Liveness::default(),
+            fork: None,
         }
     }
 
     /// What was broken first, if anything.
     pub(crate) fn broken(&self) -> Option<Violation> {
+        if let Some(fork) = &self.fork {
+            let verdicts = [fork, &self.stops.verdict, &self.liveness.verdict];
+            return verdicts.into_iter().find_map(|verdict| verdict.0.clone());
+        }
         let verdicts = [
             &self.holder.verdict,
             &self.respected.verdict,
@@ -139,6 +146,27 @@ impl Law {
         self.acknowledged.begin_anew(above);
         self.current = CurrentAnswers::of_views();
         self.renewed = CurrentAnswers::of_renewals();
+    }
+
+    /// A disk has forgotten what it confirmed, so the log may fork and nodes may stop.
+    pub(crate) fn expect_fork(&mut self) {
+        self.fork = Some(Verdict::default());
+    }
+
+    pub(crate) fn expects_fork(&self) -> bool {
+        self.fork.is_some()
+    }
+
+    /// The nodes have not dealt with a fork as they must.
+    pub(crate) fn forked(&mut self, now: u64, why: String) {
+        self.fork.get_or_insert_default().broken(state_machine::NAME, now, why);
+    }
+
+    /// All clients were restarted for an unrelated cluster, whose tokens start over.
+    pub(crate) fn forget_tokens(&mut self) {
+        self.tokens = TokensRise::new(false);
+        self.fence = Fence::default();
+        self.views = ViewsForward::default();
     }
 
     pub(crate) fn node_restored(&mut self, id: NodeId, disk: &Restored) {

@@ -12,7 +12,7 @@ use tenure_core::{
 use super::Verdict;
 use crate::{trace::hash_bytes, world::Node};
 
-const NAME: &str = "state_machine_safety";
+pub(super) const NAME: &str = "state_machine_safety";
 /// The whole state is compared at indices that are multiples of this.
 const EVERY: u64 = 8;
 

@@ -21,6 +21,7 @@ mod relay;
 mod resource;
 mod restarts;
 mod retime;
+mod scenario;
 mod serve;
 mod setup;
 mod shape;
@@ -45,6 +46,7 @@ use net::Net;
 pub(crate) use node::Node;
 use process::{Process, Role};
 use resource::Resource;
+pub use scenario::Scenario;
 pub(crate) use setup::{Setup, node_name};
 
 pub(crate) const MS: u64 = 1_000_000;

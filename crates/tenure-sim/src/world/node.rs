@@ -190,7 +190,7 @@ impl World {
             Happening::Died { process, node, who } => self.on_death(at, process, node, who),
             Happening::Dial(peer) => self.dial(at, peer),
             Happening::Act(Act::Close) => self.give(at, Input::HandOver),
-            Happening::Connect | Happening::Act(_) => {}
+            Happening::Connect(_) | Happening::ConnectTimeout(_) | Happening::Act(_) => {}
         }
     }
 
@@ -385,7 +385,7 @@ impl World {
         let id = self.nodes[at].id;
         self.trace.line(self.now, || format!("n{} stops: {why}", at + 1));
         let removed = self.law.was_removed(id);
-        if !removed {
+        if !removed && !self.law.expects_fork() {
             self.law.stops.broken(self.now, format!("node {id} stopped: {why}"));
         }
         self.nodes[at].retired = true;

@@ -2,7 +2,7 @@
 
 use tenure_core::NodeId;
 use tenure_core::ledger::{Event as Change, EventKind};
-use tenure_replica::{Input, Output, PeerFrame, RaftRole, Replica};
+use tenure_replica::{Input, Output, PeerBody, PeerFrame, RaftRole, Replica};
 
 use super::{World, records::CLIENT};
 use crate::{
@@ -93,6 +93,8 @@ impl World {
                     return None;
                 }
             }
+            Some(Mutant::ChecksumsIgnored) if frame.body == PeerBody::Diverged => return None,
+            Some(Mutant::ChecksumsIgnored) => frame.checkpoint = None,
             Some(Mutant::StrangersUnanswered) => {
                 let members = self.nodes[at].replica.as_ref()?.ledger().members();
                 members.get(frame.to)?;

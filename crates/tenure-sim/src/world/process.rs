@@ -153,8 +153,7 @@ impl World {
             ..Process::new(at, role, host, ttl, drift)
         };
         self.trace.line(self.now, || format!("p{at} starts as {incarnation}"));
-        self.processes[at].link.next = self.chance.index(self.servers(at).len());
-        self.connect_after(at, 0);
+        self.start_link(at);
         self.begin_application(at);
         self.process_follow(at);
     }
@@ -188,15 +187,10 @@ impl World {
     }
 
     pub(crate) fn at_process(&mut self, at: usize, what: Happening) {
-        let link = self.processes[at].link.conn;
+        let Some(what) = self.at_link(at, what) else { return };
         match what {
             _ if self.processes[at].role == Role::Relay => self.at_relay(at, what),
-            Happening::Connect => self.try_connect(at),
-            Happening::Up { conn } => self.link_up(at, conn),
-            Happening::Down { conn } if link == Some(conn) => self.link_down(at, Close::Finish, 0),
-            Happening::Heard { conn, item: Item::ToClient(frame) } if link == Some(conn) => {
-                self.process_hears(at, *frame);
-            }
+            Happening::Heard { item: Item::ToClient(frame), .. } => self.process_hears(at, *frame),
             Happening::Act(act) => self.act(at, act),
             _ => {}
         }
@@ -206,7 +200,12 @@ impl World {
         let now = self.moment(at);
         let contests = match frame {
             NodeFrame::Answer { number, reply } => {
-                let verdict = self.processes[at].line.answered(number, reply, now);
+                let process = &mut self.processes[at];
+                let awaited = process.line.awaits_quorum();
+                let verdict = process.line.answered(number, reply, now);
+                if awaited && !process.line.awaits_quorum() {
+                    process.link.finder.answered();
+                }
                 return verdict.into_iter().for_each(|verdict| self.on_verdict(at, verdict));
             }
             NodeFrame::Push(push) if self.processes[at].role == Role::Observer => {
@@ -300,6 +299,7 @@ impl World {
             }
         }
         self.send_due(at);
+        self.advance_finder(at);
         self.check_one_holder();
         self.arm_process(at);
         self.leave_if_done(at);

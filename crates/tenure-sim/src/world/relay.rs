@@ -38,22 +38,16 @@ impl World {
 
     pub(crate) fn at_relay(&mut self, at: usize, what: Happening) {
         let (me, now, mutant) = (Actor::Process(at), self.moment(at), self.mutant);
-        let upstream = self.processes[at].link.conn;
         let observed = self.net.hosts[self.processes[at].host].clock.wall(self.now);
         let dialler = if let Happening::Up { conn } = what { self.dialler(conn) } else { None };
         let Some(relay) = &mut self.processes[at].relay else { return };
         match what {
-            Happening::Connect => self.try_connect(at),
-            Happening::Up { conn } => match dialler {
-                Some((_, Role::Relay)) => self.link_up(at, conn),
-                Some((process, _)) => {
+            Happening::Up { conn } => {
+                // A relay that has dialled is this one itself.
+                if let Some((process, _)) = dialler.filter(|(_, role)| *role != Role::Relay) {
                     relay.clients.insert(conn);
                     relay.machine.client_up(conn, process);
                 }
-                None => {}
-            },
-            Happening::Down { conn } if upstream == Some(conn) => {
-                self.link_down(at, Close::Finish, 0);
             }
             Happening::Down { conn } if relay.clients.remove(&conn) => {
                 relay.machine.client_down(conn, now);
@@ -68,7 +62,7 @@ impl World {
                     self.transmit(me, conn, Item::ToClient(Box::new(answer)));
                 }
             }
-            Happening::Heard { conn, item: Item::ToClient(frame) } if upstream == Some(conn) => {
+            Happening::Heard { item: Item::ToClient(frame), .. } => {
                 if let NodeFrame::Answer { number, reply } = &*frame
                     && let Some(latest) = relay.asked.remove(number)
                     && matches!(reply, Reply::Alive { .. } | Reply::Renewed | Reply::Confirmed)
@@ -90,14 +84,14 @@ impl World {
         let (me, now) = (Actor::Process(at), self.moment(at));
         let Some(relay) = &mut self.processes[at].relay else { return };
         relay.machine.flush(now);
-        let (sure, mut posts, mut is_late) = (relay.sure, Vec::new(), false);
+        let (sure, mut posts, mut is_late) = (relay.sure, Vec::new(), None);
         while let Some(effect) = relay.machine.poll() {
             match effect {
                 Effect::Post(frame) => {
                     relay.asked.insert(frame.number, self.law.latest());
                     posts.push(frame);
                 }
-                Effect::Late(late) => is_late = late,
+                Effect::Late(late) => is_late = Some(late),
                 Effect::Voters(_) | Effect::Role(_) => {}
             }
         }
@@ -112,9 +106,12 @@ impl World {
             }
             self.send_to_client(me, conn, frame, sure);
         }
-        if is_late {
-            self.go_round(at);
+        match is_late {
+            Some(true) => self.on_late(at),
+            Some(false) => _ = self.processes[at].link.finder.answered(),
+            None => {}
         }
+        self.advance_finder(at);
         let next = self.processes[at].relay.as_ref().and_then(|it| it.machine.next_deadline());
         if let Some(next) = next {
             self.alarm(me, self.process_when(at, next.max(now)));

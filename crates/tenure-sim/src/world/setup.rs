@@ -245,6 +245,7 @@ impl World {
         let at = self.nodes.len();
         let known: BTreeSet<NodeId> = self.nodes.iter().map(|node| node.id).collect();
         self.nodes.push(Node::new(id, name, host, directory, founding, known));
+        (0..self.processes.len()).for_each(|process| self.learn_voters(process));
         let wait = self.chance.below(100 * MS);
         self.after(wait, Event::Start(Actor::Node(at)));
     }

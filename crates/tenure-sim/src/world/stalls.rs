@@ -105,6 +105,10 @@ mod tests {
             let Some(slow) = world.evict_behind_stall(&election) else { continue };
             evicted += 1;
             let end = world.now + 4 * world.setup.ttl_ns();
+            // Otherwise the leader would move to a faster node, and hear of its eviction there.
+            for process in &mut world.processes {
+                process.link.offline_until = end;
+            }
             while world.now < end {
                 world.write_on();
                 world.run_until(world.now + world.setup.heartbeat_ns())?;

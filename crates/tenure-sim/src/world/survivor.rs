@@ -29,6 +29,8 @@ impl World {
         // Nobody may believe in a lease any more.
         self.run_until(self.now + self.setup.ttl_ns() * 5 / 4)?;
         self.begin_anew(survivor);
+        // A running client stays with the cluster that it knows, so all are restarted.
+        (0..self.processes.len()).for_each(|at| self.process_dies(at, false));
         self.calm_down();
         let ending = self.recover()?;
         self.stay_so()?;
