@@ -423,3 +423,38 @@ fn a_directory_with_the_name_of_a_log_is_called_one() {
     let (_, said) = cluster.ended("n1");
     assert!(said.contains("move that directory away"), "{said}");
 }
+
+/// Only n1 and n2 have the last changes. Then n2's disk is reverted, and it forms a quorum with n3.
+#[test]
+fn a_node_whose_log_has_diverged_ends_and_says_how_to_rejoin() {
+    let mut cluster = Plan::new(3).without_candidates().start();
+    let write = |cluster: &Cluster, key: &str| {
+        for value in 0..5 {
+            cluster.tenure(&format!("config set {key} {value}")).ok();
+        }
+    };
+    cluster.founding();
+    cluster.move_raft_leader("n3");
+    let (dir, snapshot) = (cluster.data_dir("n2"), cluster.path().join("snapshot"));
+    cluster.kill("n2");
+    assert!(Command::new("cp").arg("-a").arg(&dir).arg(&snapshot).status().unwrap().success());
+    cluster.start_node("n2");
+    cluster.kill("n3");
+    write(&cluster, "lost");
+
+    cluster.kill_all(&[String::from("n1"), String::from("n2")]);
+    fs::remove_dir_all(&dir).unwrap();
+    fs::rename(&snapshot, &dir).unwrap();
+    for name in ["n2", "n3"] {
+        cluster.start_node(name);
+    }
+    write(&cluster, "kept");
+    cluster.spawn("n1");
+    let (code, said) = cluster.ended("n1");
+    assert!(code == 7 && said.contains("has diverged") && said.contains("--join"), "{said}");
+
+    fs::remove_dir_all(cluster.data_dir("n1")).unwrap();
+    cluster.plan_node("n1");
+    cluster.start_node("n1");
+    cluster.becomes("n1", "voter");
+}

@@ -11,6 +11,7 @@ use crate::support::{
     command::tenure,
     gate::Permit,
     journal::{Journal, Line},
+    lan::Hosts,
     ports::free_address,
     process::{Process, program},
 };
@@ -155,4 +156,37 @@ fn one_founder_takes_the_place_of_those_that_are_missing() {
     founders.journal.wait(0, "a cluster of one", |line| line.event == "quorum_leader");
     let second = tenure(&founders.words("b", &how)).run().expect(4);
     second.explains(&["in its place already", "--join 127.1:"]);
+}
+
+#[test]
+fn a_node_goes_on_when_the_addresses_in_its_peers_are_replaced_by_names() {
+    let founders = Founders::new(["a", "b"]);
+    let has_quorum = |line: &Line| line.event == "quorum_leader";
+    let [mut first, _second] = ["a", "b"].map(|name| founders.start(name, &founders.peers));
+    founders.journal.wait(0, "a quorum", has_quorum);
+    first.ask_to_stop(Signal::TERM);
+    first.wait();
+    let again = founders.start("a", &founders.peers.replace("127.0.0.1", "localhost"));
+    founders.journal.wait(0, "a quorum leader that the node knows", |line| {
+        line.run == again.pid() && line.event == "role" && !line.body["leader"].is_null()
+    });
+}
+
+/// Debian maps a host's own name to 127.0.1.1. Here, `127.1` stands for such a name.
+#[test]
+fn a_node_whose_name_resolves_to_loopback_is_reached_by_the_others() {
+    let _permit = Permit::take();
+    let dir = tempfile::Builder::new().prefix("tnr").tempdir().unwrap();
+    let journal = Arc::new(Journal::default());
+    let Some(hosts) = Hosts::make(&["a", "b"], &journal, dir.path().join("log")) else { return };
+    let _nodes = [("a", ""), ("b", "--dial a=10.77.0.11:7400")].map(|(name, more)| {
+        hosts.ip(name, "link set lo up");
+        let data = dir.path().join(name);
+        let peers = "--peers a=127.1:7400,b=10.77.0.12:7400 --insecure-listen --local-proof=off";
+        let words = format!("node --json --id {name} --data-dir {} {peers} {more}", data.display());
+        hosts.tenure(name, &words)
+    });
+    journal.wait(0, "a quorum", |line| line.event == "quorum_leader");
+    let mut status = hosts.tenure("b", "cluster status --wait 10s --url tenure://10.77.0.11:7400");
+    assert_eq!(status.exit_code(), 0, "{}", status.stderr());
 }

@@ -267,3 +267,17 @@ fn a_hub_that_slept_through_the_last_changes_is_no_obstacle() {
     world.links().mend();
     world.nothing_changed_since(mark);
 }
+
+/// A candidate without a session has no renewal that could be late.
+#[test]
+fn clients_that_start_at_a_node_without_a_quorum_move_to_another() {
+    let cluster = Plan::new(3).without_candidates().with_links().start();
+    cluster.move_raft_leader("n2");
+    cluster.tenure("config set key value").ok();
+    for other in ["n2", "n3"] {
+        cluster.links.as_ref().unwrap().cut("n1", other);
+    }
+    let candidate = cluster.candidate("c1", &[String::from("n1")], "");
+    assert_eq!(cluster.tenure_at("n1", "config get key").ok().out.trim(), "value");
+    candidate.says("elected");
+}

@@ -115,3 +115,20 @@ fn a_voter_that_was_away_does_not_take_the_quorum_of_its_successors_for_lost() {
     let expected = ["a quorum is there", "2 of 3 voters live: n4, n5", "as always"];
     tenure(&recover).run().expect(4).explains(&expected);
 }
+
+/// The relay remembers a voter that no longer exists, so not all of its voters can refuse it.
+#[test]
+fn a_removed_member_ends_when_it_comes_back() {
+    let mut cluster = Plan::new(3).without_candidates().with("--voters=3").start();
+    cluster.plan_node("n4");
+    cluster.start_node("n4");
+    cluster.tenure_at("n4", "config set key value").ok();
+    cluster.move_raft_leader("n1");
+    for name in ["n4", "n3"] {
+        cluster.kill(name);
+        cluster.tenure(&format!("cluster remove {name} --yes")).ok();
+    }
+    cluster.spawn("n4");
+    let (code, said) = cluster.ended("n4");
+    assert_eq!(code, 7, "{said}");
+}

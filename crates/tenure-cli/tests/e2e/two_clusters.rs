@@ -3,6 +3,7 @@
 use std::fs;
 
 use tenure::{Elector, Error};
+use tenure_testkit::assert_safe;
 
 use crate::support::{Cluster, DEMO, cluster::Plan, command::tenure, wrapper::FAST};
 
@@ -95,4 +96,63 @@ fn another_cluster_at_a_known_address_is_refused_until_it_is_named_or_has_taken_
     assert_ne!(id(&cluster), second);
     runs(&url);
     library(&url).unwrap();
+}
+
+/// The cluster id is a hash of `--peers`, so it is the same both times.
+#[test]
+fn a_cluster_that_is_founded_again_with_the_same_peers_is_another_cluster() {
+    let mut cluster = Plan::new(2).without_candidates().start();
+    let names = cluster.names();
+    // Loopback addresses are not remembered; this one is taken for a host name.
+    let url = cluster.url().replace("127.0.0.1", "127.1");
+    let state = cluster.path().join("state");
+    let job = format!("run {DEMO} -- echo leads");
+    let run = |url: &str| tenure(&job).url(url).env("XDG_STATE_HOME", &state).run();
+    let first = cluster.founding();
+    run(&url).expect(0);
+    let candidate = cluster.candidate("c1", &names, "--ttl 1s");
+    candidate.says("elected");
+
+    cluster.kill_all(&names);
+    let mark = cluster.journal.mark();
+    for name in &names {
+        fs::remove_dir_all(cluster.data_dir(name)).unwrap();
+        cluster.start_node(name);
+    }
+    let second = cluster.founding();
+    assert_ne!(first, second);
+    run(&url).expect(125).explains(&[&first, &format!("?cluster={second}")]);
+    assert_eq!(run(&format!("{}?cluster={first}", cluster.url())).out, "");
+    for url in [&format!("{url}?cluster={second}"), &url] {
+        assert_eq!(run(url).expect(0).out, "leads\n");
+    }
+    candidate.says("lost");
+    let lines = cluster.journal.lines();
+    let elected = lines[mark..].iter().find(|line| line.is("elected", DEMO));
+    assert_safe!(elected.is_none(), "the candidate followed the new cluster: {elected:?}");
+}
+
+#[test]
+fn a_backup_that_is_restored_twice_is_accepted_twice_with_higher_tokens() {
+    let mut cluster = Plan::new(1).without_candidates().start();
+    let url = cluster.url().replace("127.0.0.1", "127.1");
+    let state = cluster.path().join("state");
+    let token = || {
+        let job = tenure(&format!("run {DEMO} -- printenv TENURE_TOKEN")).url(&url);
+        job.env("XDG_STATE_HOME", &state).ok().out.trim().parse::<u64>().unwrap()
+    };
+    let mut last = token();
+    let (dir, backup) = (cluster.data_dir("n1"), cluster.path().join("backup"));
+    tenure("cluster backup --data-dir").arg(&dir).arg(&backup).ok();
+    for _ in 0..2 {
+        cluster.kill("n1");
+        fs::remove_dir_all(&dir).unwrap();
+        let restore = tenure("cluster restore --yes --id n1 --longest-lease 100ms --data-dir");
+        restore.arg(&dir).arg(&backup).ok();
+        cluster.start_node("n1");
+        cluster.founding();
+        let next = token();
+        assert_safe!(next > last, "token {next} after {last}");
+        last = next;
+    }
 }

@@ -7,6 +7,7 @@ pub(crate) mod command;
 pub(crate) mod dev;
 pub(crate) mod etcd;
 pub(crate) mod exclusivity;
+mod founding;
 pub(crate) mod gate;
 pub(crate) mod hosts;
 pub(crate) mod journal;
