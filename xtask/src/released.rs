@@ -1,4 +1,4 @@
-//! `cargo xtask released`: upgrades the first release to the present program and back, while it
+//! `cargo xtask released`: upgrades an earlier release to the present program and back, while it
 //! works.
 //!
 //! The old program is built from the history of this repository, which takes as long as the present
@@ -16,8 +16,8 @@ use xtask::{
     install,
 };
 
-/// What counts as released.
-const COMMIT: &str = "e6d43ea";
+/// The latest commit that counts as released.
+const LATEST: &str = "a18e530f";
 /// What upgrades it.
 const TESTS: &str = "package(tenure-cli) and test(/^rolling::/)";
 
@@ -27,6 +27,9 @@ pub(crate) struct ReleasedArgs {
     /// Take this program, built with all stores, instead of building one
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
+    /// Build the program of this commit [default: the last one used, or the latest release]
+    #[arg(long, conflicts_with = "program")]
+    commit: Option<String>,
     /// Compile with this many jobs at a time
     #[arg(long, default_value_t = 2)]
     jobs: u16,
@@ -42,8 +45,8 @@ pub(crate) fn run(args: &ReleasedArgs) -> Outcome {
         let draft = dir.join("draft");
         let copied = fs::copy(program, &draft).and_then(|_| fs::rename(&draft, &place));
         copied.map_err(|error| cannot(&error))?;
-    } else if !place.is_file() {
-        build(&dir, &place, &jobs)?;
+    } else if args.commit.is_some() || !place.is_file() {
+        build(args.commit.as_deref().unwrap_or(LATEST), &dir, &place, &jobs)?;
     }
     install::nextest()?;
     install::servers()?;
@@ -54,12 +57,12 @@ pub(crate) fn run(args: &ReleasedArgs) -> Outcome {
     ran(tests.current_dir(install::workspace()))
 }
 
-fn build(dir: &Path, place: &Path, jobs: &str) -> Outcome {
-    println!("==> the program of commit {COMMIT} (this takes a while, once)");
+fn build(commit: &str, dir: &Path, place: &Path, jobs: &str) -> Outcome {
+    println!("==> the program of commit {commit} (this takes a while, once)");
     let source = dir.join("source");
     fs::create_dir_all(&source).map_err(|error| cannot(&error))?;
     let mut unpack = Command::new("bash");
-    unpack.args(["-o", "pipefail", "-c", "git archive \"$0\" | tar -x -C \"$1\"", COMMIT]);
+    unpack.args(["-o", "pipefail", "-c", "git archive \"$0\" | tar -x -C \"$1\"", commit]);
     ran(unpack.arg(&source).current_dir(install::workspace()))?;
     let target = dir.join("target");
     let mut cargo = install::cargo();
@@ -82,7 +85,7 @@ fn ran(command: &mut Command) -> Outcome {
 
 fn cannot(why: &dyn std::fmt::Display) -> Failure {
     Failure::new(
-        "the first release cannot be upgraded",
+        "the earlier release cannot be upgraded",
         why,
         "see above; a copy of the repository without its history needs --program",
     )

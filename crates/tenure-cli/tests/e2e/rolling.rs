@@ -32,13 +32,13 @@ const TODAY: &str = env!("CARGO_BIN_EXE_tenure");
 /// Leases that outlast the start of a process on a busy machine.
 const CALM: &str = "--ttl 3s --stop-timeout 300ms --kill-margin 150ms";
 
-/// The program of the first release, with all stores in it.
+/// The program of an earlier release, with all stores in it.
 fn released() -> Option<PathBuf> {
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join("../released/tenure");
     if path.is_file() {
         return Some(path);
     }
-    cannot("the program of the first release is not there (cargo xtask released)");
+    cannot("the program of an earlier release is not there (cargo xtask released)");
     None
 }
 
@@ -193,6 +193,9 @@ fn five_nodes_are_upgraded_and_back_while_they_work() {
     replace(&mut cluster, &["n5", "n4", "n3", "n2", "n1"], today);
     instances.pass_on(today, false);
     has_version(&cluster, &cluster.names(), Versions::HERE.most.into());
+    // Clients of both programs that connected before the cluster had a founding id go on.
+    cluster.founding();
+    instances.pass_on(&old, false);
 
     println!("{} elections meanwhile", load.end());
     let lines = journal.lines();
