@@ -1,4 +1,4 @@
-/** The one rule: a body is told to stop before the lease ends, and leadership is released only after it has returned. */
+/** A body is told to stop before the lease ends, and leadership is released only after the body has returned. */
 
 import { Candidacy } from './candidacy.js';
 import { CandidateRequest } from './candidate-request.js';
@@ -6,7 +6,8 @@ import { hasCode, isRetryable, messageOf, Refused, Unavailable } from './errors.
 import { type Leadership, LeadershipMonitor } from './leadership.js';
 import type { LeadOptions, TryOptions } from './options.js';
 import { PortSelector } from './port-selector.js';
-import { after, now, onAbort } from './time.js';
+import { failedRun } from './report.js';
+import { after, now, onAbort, sleep } from './time.js';
 
 export type Body<T> = (leadership: Leadership) => T | PromiseLike<T>;
 
@@ -23,8 +24,8 @@ export async function lead<T>(election: string, body: Body<T>, options: LeadOpti
 }
 
 /**
- * Runs `body` at most once: if this process can lead `election` now, and `options.slot` has not had its turn.
- * Rejects with `Unavailable` when no port can tell within one lease.
+ * Runs `body` at most once: if this process can lead `election` now, and `options.slot` is not taken.
+ * Rejects with `Unavailable` when every port has failed, and one lease has passed.
  */
 export async function tryLead<T>(election: string, body: Body<T>, options: TryOptions = {}): Promise<Outcome<T>> {
   return new Campaign(election, body, { ...options, waitMs: options.waitMs ?? 0 }).run();
@@ -35,17 +36,17 @@ class Campaign<T> {
   readonly #selector: PortSelector;
   readonly #request: CandidateRequest;
   readonly #signal: AbortSignal | undefined;
-  readonly #isOnce: boolean;
-  readonly #begun = now();
-  /** An answer was lost, so this very candidate may have recorded the slot. */
-  #isInDoubt = false;
+  #result = failedRun('the body did not start');
+  /** Whether a failed `PUT` of this campaign may still be registered, or may have taken the slot. */
+  #mayBeRegistered = false;
+  #mayHaveSlot = false;
+  #registeredUntil = 0;
 
   constructor(election: string, body: Body<T>, options: TryOptions) {
     if (typeof body !== 'function') throw new TypeError('the second argument must be the function that a leader runs');
     this.#body = body;
     this.#signal = options.signal;
-    this.#isOnce = options.waitMs !== undefined;
-    this.#selector = new PortSelector(options);
+    this.#selector = new PortSelector(options, options.waitMs !== undefined);
     this.#request = new CandidateRequest(election, options);
   }
 
@@ -61,88 +62,138 @@ class Campaign<T> {
     }
   }
 
-  /** One candidacy. Gives nothing when another one is to follow. */
+  /** Runs one candidacy. Returns undefined if another should follow. */
   async #contend(): Promise<Outcome<T> | undefined> {
     const candidacy = new Candidacy(this.#request, this.#selector);
     try {
       await candidacy.open(this.#signal);
     } catch (error) {
       if (this.#signal?.aborted) return undefined;
-      this.#isInDoubt ||= candidacy.wasSent && (!(error instanceof Refused) || error.retryable);
-      return this.#afterRefusal(error);
+      if (candidacy.putSent && !hasCode(error, 'duplicate') && (!(error instanceof Refused) || error.retryable)) {
+        this.#mayBeRegistered = true;
+        this.#mayHaveSlot ||= !hasCode(error, 'no_quorum');
+      }
+      return this.#onRejected(error);
     }
     const cancel = onAbort(this.#signal, () => candidacy.changes.notify());
     try {
-      const outcome = await this.#serve(candidacy);
+      const outcome = await this.#runWhileLeading(candidacy);
       if (outcome) return outcome;
     } finally {
       cancel();
-      await candidacy.close();
+      await candidacy.close(this.#request.isJob ? this.#result : {});
     }
-    const { failure } = candidacy;
-    if (failure === undefined) this.#selector.rewind();
-    else if (isRetryable(failure) || hasCode(failure, 'no_candidate'))
+    const { failure, ttlMs } = candidacy;
+    this.#registeredUntil = now() + 2 * ttlMs;
+    if (candidacy.isStranded) {
+      const what = `giving up the tenure of ${this.#request.election}: no check has confirmed it for a whole lease`;
+      this.#selector.log(`${what}. Is ${this.#selector.current.name} a load balancer?`);
+      await sleep(ttlMs, this.#signal);
+    } else if (failure === undefined) this.#selector.rewind();
+    else if (isRetryable(failure) || hasCode(failure, 'no_candidate', 'wrong_port')) {
       await this.#selector.failed(failure, this.#signal);
-    else throw failure;
+    } else throw failure;
     return undefined;
   }
 
-  async #afterRefusal(error: unknown): Promise<Outcome<T> | undefined> {
-    const { election, ttlMs, waitMs = 0 } = this.#request;
+  async #onRejected(error: unknown): Promise<Outcome<T> | undefined> {
+    const { election, ttlMs, waitUntil, isSingleAttempt, options } = this.#request;
+    const subject = options.slot === undefined ? election : `${election} for slot ${options.slot}`;
     const unknown = (why: string) =>
-      new Unavailable(`cannot tell whose turn it is in ${election}: ${why}. The body did not run`, { cause: error });
-    if (hasCode(error, 'slot_taken', 'not_elected') && this.#isInDoubt && this.#request.hasSlot) {
-      throw unknown('the slot may be recorded for an attempt of this process whose answer was lost');
+      new Unavailable(`cannot tell whose turn it is in ${subject}: ${why}. The body did not run`, { cause: error });
+    if (hasCode(error, 'slot_taken', 'not_elected') && this.#mayHaveSlot && options.slot !== undefined) {
+      throw unknown('an earlier request of this process may have taken the slot');
     }
-    if (hasCode(error, 'not_elected', 'slot_taken') || (this.#isOnce && hasCode(error, 'banned'))) {
+    const isIdInUse = hasCode(error, 'duplicate') && !this.#mayBeRegistered && now() >= waitUntil;
+    if (hasCode(error, 'not_elected', 'slot_taken') || (isSingleAttempt && (isIdInUse || hasCode(error, 'banned')))) {
       this.#selector.succeeded();
+      if (options.slot !== undefined) this.#logSkippedSlot(error as Refused, options.slot);
       return { status: 'skipped' };
     }
-    const mayNextKnow = hasCode(error, 'too_old') && this.#selector.count > 1;
-    if (!isRetryable(error) && !mayNextKnow) throw error;
-    await this.#selector.failed(error, this.#signal);
-    if (this.#isOnce && this.#selector.allFailed && now() - this.#begun > ttlMs + waitMs)
-      throw unknown(messageOf(error));
+    const nextMaySupport = hasCode(error, 'too_old') && this.#selector.count > 1;
+    if (!isRetryable(error) && !nextMaySupport) throw error;
+    // After a port's crash, the candidate with our id is our own until its lease expires.
+    const isExpected = hasCode(error, 'duplicate') && now() < this.#registeredUntil;
+    await this.#selector.failed(error, this.#signal, isExpected);
+    if (isSingleAttempt && this.#selector.triedEnough && now() > waitUntil + ttlMs) throw unknown(messageOf(error));
     return undefined;
   }
 
-  /** Runs the body, and again under the same token when only time had run short. */
-  async #serve(candidacy: Candidacy): Promise<Outcome<T> | undefined> {
+  /** Logs a skip unless it is the normal case: another candidate has taken this slot, or is taking it. */
+  #logSkippedSlot({ code, message }: Refused, slot: string): void {
+    const { election, options } = this.#request;
+    const skipping = `skipping slot ${slot} of ${election}`;
+    const taken = /has taken (.*), which/.exec(message)?.[1] ?? slot;
+    if (code === 'slot_taken' && taken !== slot) {
+      const next = `If a wrong clock caused that, run \`tenure forget ${election}\``;
+      this.#selector.log(`${skipping}: the later slot ${taken} is already taken. ${next}`);
+    } else if (code !== 'slot_taken' && options.waitMs) {
+      this.#selector.log(`${skipping}: not elected within ${options.waitMs} ms (${code})`);
+    }
+  }
+
+  /** Runs the body, and runs it again under the same token if it stopped only because time ran short. */
+  async #runWhileLeading(candidacy: Candidacy): Promise<Outcome<T> | undefined> {
     const isOver = () => candidacy.end !== undefined || this.#signal?.aborted === true;
-    const hasTime = () => candidacy.deadline - now() > candidacy.stopMs;
     for (;;) {
-      // A single attempt is elected already, and does not wait for ever to hear for how long.
-      await candidacy.changes.until(() => isOver() || hasTime(), this.#isOnce ? 2 * candidacy.ttlMs : undefined);
+      await candidacy.changes.until(() => isOver() || candidacy.hasTime, this.#confirmTimeoutMs(candidacy));
       const { token } = candidacy;
-      const outcome = token !== undefined && !isOver() && hasTime() ? await this.#runBody(candidacy, token) : undefined;
+      const canStart = token !== undefined && !isOver() && candidacy.hasTime;
+      const outcome = canStart ? await this.#runBody(candidacy, token) : undefined;
       if (outcome) return outcome;
-      if (this.#isOnce || this.#signal?.aborted) return { status: 'stopped' };
+      if (this.#request.isSingleAttempt || this.#signal?.aborted) return { status: 'stopped' };
       if (isOver()) return undefined;
     }
   }
 
-  /** Gives nothing when the body has not finished. */
+  #confirmTimeoutMs(candidacy: Candidacy): number | undefined {
+    return this.#request.isSingleAttempt ? 2 * candidacy.ttlMs : undefined;
+  }
+
+  /** Returns undefined if the body has not finished. */
   async #runBody(candidacy: Candidacy, token: bigint): Promise<Outcome<T> | undefined> {
-    const watch = new LeadershipMonitor(candidacy, token, this.#signal);
+    const monitor = new LeadershipMonitor(candidacy, token, this.#signal);
     const subject = `the body that leads ${this.#request.election}`;
     let cancelWarning = () => {};
-    const cancel = onAbort(watch.leadership.signal, () => {
-      const warning = `${subject} was told to stop a lease ago, and still runs. Let it ask check(), and pass its signal on`;
-      cancelWarning = after(candidacy.ttlMs, () => this.#selector.log(warning));
+    const cancel = onAbort(monitor.signal, () => {
+      cancelWarning = after(candidacy.ttlMs, () => {
+        if (!monitor.latest.reason || monitor.latest.isResuming) return;
+        this.#selector.log(
+          `${subject} was told to stop a lease ago, and still runs. It should use check() or its signal`,
+        );
+      });
     });
+    let settled: { value: T } | { error: unknown };
     try {
-      const value = await this.#body(watch.leadership);
-      return watch.end() ? { status: 'finished', value } : undefined;
+      settled = { value: await this.#body(monitor.leadership) };
     } catch (error) {
-      if (watch.end()) throw error;
-      if (error instanceof Error && error.name === 'AbortError') return undefined;
-      if (this.#isOnce || this.#signal?.aborted) throw error;
-      // A fence that refuses a former leader is no reason to stop contending.
-      this.#selector.log(`${subject} failed after it was told to stop: ${messageOf(error)}`);
-      return undefined;
-    } finally {
-      cancel();
-      cancelWarning();
+      settled = { error };
     }
+    cancel();
+    cancelWarning();
+    const stopSeen = monitor.end();
+    if (stopSeen) this.#result = failedRun(`stopped: ${monitor.latest.reason}`);
+    else this.#result = 'error' in settled ? failedRun(settled.error) : { result: 'ok' };
+    const hasFinished = !stopSeen && (await this.#isTenureUnbroken(candidacy));
+    if ('value' in settled) {
+      if (hasFinished) return { status: 'finished', value: settled.value };
+      if (!stopSeen && !this.#signal?.aborted) this.#selector.log(`${subject} returned after its tenure had ended`);
+      return undefined;
+    }
+    const { error } = settled;
+    if (hasFinished) throw error;
+    if (error instanceof Error && error.name === 'AbortError') return undefined;
+    if (this.#request.isSingleAttempt || this.#signal?.aborted) throw error;
+    // Such as a fence that rejected the token, which is no reason to stop contending.
+    this.#selector.log(`${subject} failed after it was told to stop: ${messageOf(error)}`);
+    return undefined;
+  }
+
+  /** If the body blocked the event loop beyond the deadline, only a renewal of the same token can tell. */
+  async #isTenureUnbroken(candidacy: Candidacy): Promise<boolean> {
+    const isValid = () => now() < candidacy.deadline;
+    const isOver = () => candidacy.end === 'lost' || candidacy.end === 'disconnected' || !!this.#signal?.aborted;
+    await candidacy.changes.until(() => isValid() || isOver(), this.#confirmTimeoutMs(candidacy));
+    return isValid() && !this.#signal?.aborted;
   }
 }

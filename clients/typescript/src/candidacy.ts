@@ -2,36 +2,45 @@
 
 import type { CandidateRequest } from './candidate-request.js';
 import { hasCode, isRetryable, Refused } from './errors.js';
-import type { Port, PortMessage } from './port.js';
+import type { Port, PortMessage, Query } from './port.js';
 import type { PortSelector } from './port-selector.js';
-import { abortAfter, Notifier, now, onAbort, withTimeout } from './time.js';
+import { abortAfter, after, Notifier, now, onAbort, sleep, withTimeout } from './time.js';
 
-/** A port answers a campaign within this time, also when its store does not. */
-const FIRST_WORD_MS = 10_000;
-/** A port says something to a candidate every 15 s, or at each renewal. */
+/** How long a port waits for its store by default, and in the first round over the ports. */
+const STORE_TIMEOUT_MS = 5000;
+const SHORT_STORE_TIMEOUT_MS = 1500;
+/** A port may also wait 2 s for the id to become free, and 5 s to record a slot. */
+const PUT_TIMEOUT_MS = STORE_TIMEOUT_MS + 7000;
+/** A port sends a candidate an event every 15 s, or at each renewal. */
 const STREAM_IDLE_TIMEOUT_MS = 30_000;
+const BALANCER_HINT = 'If that address is a load balancer, upgrade its nodes or list each node instead';
 
-/** One `PUT`. It is broken when its signal is aborted, and the reason says why. */
+/** One `PUT`. It is closed when its signal is aborted, and the reason says why. */
 interface Connection {
   port: Port;
-  life: AbortController;
+  features: string[];
+  /** Identifies the port among several behind one address. */
+  portId: string | undefined;
+  controller: AbortController;
 }
 
-const isLength = (ms: unknown): ms is number => Number.isFinite(ms) && (ms as number) > 0;
+const isDuration = (ms: unknown): ms is number => Number.isFinite(ms) && (ms as number) > 0;
 
 export class Candidacy {
   readonly changes = new Notifier();
-  /** The token of the first `elected` line. A contest works under no other. */
+  /** The first token that was granted. A candidacy never uses another. */
   token: bigint | undefined;
   /** Until when the body may act, by `now`. */
   deadline = 0;
   /** Why no body may start any more. */
   end: 'hand_over' | 'lost' | 'disconnected' | undefined;
-  /** What ended it, unless a port did that in good order. */
+  /** The error that ended it, if any. */
   failure: unknown;
-  /** Whether the campaign was sent, so that the port may have acted on it. */
-  wasSent = false;
-  /** The lease that is in force. */
+  /** Whether a `PUT` was sent, so that the port may have acted on it. */
+  putSent = false;
+  /** Whether a port held the tenure for a whole lease without confirming it. */
+  isStranded = false;
+  /** The lease that the port has granted. */
   ttlMs: number;
 
   readonly #request: CandidateRequest;
@@ -39,14 +48,16 @@ export class Candidacy {
   readonly #closed = new AbortController();
   #hangMs: number;
   #connection: Connection | undefined;
-  #key: string | undefined;
-  /** The token that the port named last. After a loss it may elect this candidate again while the body still stops. */
-  #named: bigint | undefined;
+  #resumeKey: string | undefined;
+  /** After a loss, the port may elect this candidate again while the body is still stopping. */
+  #latestToken: bigint | undefined;
   #isMoving = false;
+  #movedAt = Number.NEGATIVE_INFINITY;
+  #unconfirmedSince = Number.POSITIVE_INFINITY;
 
-  constructor(request: CandidateRequest, ports: PortSelector) {
+  constructor(request: CandidateRequest, selector: PortSelector) {
     this.#request = request;
-    this.#selector = ports;
+    this.#selector = selector;
     this.ttlMs = this.#hangMs = request.ttlMs;
   }
 
@@ -55,111 +66,162 @@ export class Candidacy {
     return this.ttlMs / 5;
   }
 
-  /** For short requests on which no deadline hangs. */
-  get #patienceMs(): number {
+  get hasTime(): boolean {
+    return this.deadline - now() > this.stopMs;
+  }
+
+  get #requestTimeoutMs(): number {
     return Math.min(Math.max(this.ttlMs / 4, 1000), 5000);
   }
 
-  /** Contends at the present port, and goes on checking until `close`. */
+  /** Contends at the current port, and sends checks until `close`. */
   async open(signal: AbortSignal | undefined): Promise<void> {
-    await this.#connect(FIRST_WORD_MS + (this.#request.waitMs ?? 0), signal);
-    this.#keep().catch((error) => this.#finish('disconnected', error));
+    await this.#connect(signal);
+    this.#keepAlive().catch((error) => this.#finish('disconnected', error));
   }
 
-  /** Says that no body runs, and leaves. When that does not arrive, the lease runs out. */
-  async close(): Promise<void> {
+  /** Releases, once no body runs. If that fails, the lease expires. */
+  async close(result: Query): Promise<void> {
     // Only a port that holds the tenure can release it.
-    await this.changes.until(() => !this.#isMoving, Math.min(this.#patienceMs, this.deadline - now()));
+    await this.changes.until(() => !this.#isMoving, Math.min(this.#requestTimeoutMs, this.deadline - now()));
     this.#closed.abort();
     this.deadline = 0;
     this.changes.notify();
     if (!this.#connection) return;
-    const { port, life } = this.#connection;
-    const release = (token: bigint | undefined) =>
-      withTimeout(this.#patienceMs, undefined, (signal) => port.release(this.#request, token, signal));
-    const named = this.#named;
+    const { port, features, portId, controller } = this.#connection;
+    const release = (token: bigint | undefined) => {
+      const reports = features.includes('result') && token !== undefined && token === this.token;
+      const query = { token, port: portId, ...(reports && result) };
+      return this.#send(this.#requestTimeoutMs, undefined, (signal) => port.release(this.#request, query, signal));
+    };
+    const token = this.#latestToken;
     try {
-      // Without a token or a connection, the candidate of this id may be another process.
-      if (named !== undefined || !life.signal.aborted) await release(named);
+      // Without a token or a connection, the candidate with this id may be another process.
+      if (token !== undefined || !controller.signal.aborted) await release(token);
+      // Or the next PUT, at another port, may meet its own id.
+      if (portId) await sleep(this.#requestTimeoutMs, controller.signal);
     } catch (error) {
       // The port has ended that tenure meanwhile, or begun one in which nothing has run.
-      if (hasCode(error, 'token_changed') && !life.signal.aborted) {
-        await release(this.#named === named ? undefined : this.#named).catch(() => {});
+      if (hasCode(error, 'token_changed') && !controller.signal.aborted) {
+        await release(this.#latestToken === token ? undefined : this.#latestToken).catch(() => {});
       }
     }
-    life.abort();
+    controller.abort();
   }
 
-  async #connect(answerMs: number, signal: AbortSignal | undefined): Promise<void> {
+  /** Retries until a load balancer picks the port that holds the `PUT`. `sent` is just before the last request. */
+  #send<T>(timeoutMs: number, outer: AbortSignal | undefined, send: (signal: AbortSignal) => Promise<T>) {
+    const giveUp = now() + Math.min(timeoutMs * 0.8, 2000);
+    return withTimeout(timeoutMs, outer, async (signal) => {
+      for (let attempt = 1; ; attempt += 1) {
+        const sent = now();
+        try {
+          return { sent, response: await send(signal) };
+        } catch (error) {
+          if (!hasCode(error, 'wrong_port') || now() > giveUp) throw error;
+        }
+        if (attempt > 2) await sleep(Math.random() * 20, signal);
+      }
+    });
+  }
+
+  async #connect(signal: AbortSignal | undefined): Promise<void> {
     const port = this.#selector.current;
-    const can = await withTimeout(this.#patienceMs, signal, (signal) => port.features(signal));
-    const query = this.#request.query(port, can, this.#key);
-    const connection = { port, life: new AbortController() };
-    const cancels = [abortAfter(answerMs, connection.life), onAbort(signal, () => connection.life.abort())];
+    const features = await withTimeout(this.#requestTimeoutMs, signal, (signal) => port.features(signal));
+    const isFirstRound = !this.#selector.allFailed;
+    const isResume = this.#resumeKey !== undefined;
+    const waitMs = this.#request.remainingWaitMs;
+    let storeTimeoutMs = isFirstRound ? SHORT_STORE_TIMEOUT_MS : STORE_TIMEOUT_MS;
+    let timeoutMs = PUT_TIMEOUT_MS + waitMs;
+    if (isResume) {
+      storeTimeoutMs = Math.min(storeTimeoutMs, this.ttlMs / (isFirstRound ? 5 : 2));
+      timeoutMs = features.includes('timeout_ms') ? storeTimeoutMs + 500 : Math.max(this.ttlMs / 2, 1000);
+    }
+    const query = this.#request.query(port, features, this.#resumeKey, storeTimeoutMs);
+    const controller = new AbortController();
+    // The response may be about to carry a grant, which only a DELETE ends early.
+    const graceMs = isResume || waitMs > 0 ? 0 : 1000;
+    const cancels = [abortAfter(timeoutMs, controller)];
+    const abort = () => controller.abort();
+    cancels.push(onAbort(signal, () => (graceMs ? cancels.push(after(graceMs, abort)) : abort())));
     try {
-      this.wasSent = true;
-      const lines = await port.contend(this.#request, query, connection.life.signal);
-      this.#connection = connection;
-      void this.#listen(connection, lines);
+      this.putSent = true;
+      const sent = now();
+      const events = await port.contend(this.#request, query, controller.signal);
+      const { done, value: first } = await events.next();
+      if (done) throw new Error('the port closed the connection');
+      this.#onEvent(first);
+      this.#connection = { port, features, portId: features.includes('port') ? first.port : undefined, controller };
+      if (isResume) this.#unconfirmedSince = Math.min(this.#unconfirmedSince, now());
+      if (features.includes('grant') && first.event === 'contends' && isDuration(first.valid_ms)) {
+        this.#selector.succeeded();
+        this.#onEvent({ ...first, event: 'elected' });
+        this.#renew({ ...first, leads: true }, sent);
+      }
+      void this.#readEvents(controller, events);
+    } catch (error) {
+      controller.abort(error);
+      throw controller.signal.reason;
     } finally {
       for (const cancel of cancels) cancel();
     }
   }
 
-  async #listen({ life }: Connection, lines: AsyncIterable<PortMessage>): Promise<void> {
-    const watch = () => abortAfter(STREAM_IDLE_TIMEOUT_MS + this.ttlMs, life);
-    let cancel = watch();
+  async #readEvents(controller: AbortController, events: AsyncIterable<PortMessage>): Promise<void> {
+    const startTimeout = () => abortAfter(STREAM_IDLE_TIMEOUT_MS + this.ttlMs, controller);
+    let cancel = startTimeout();
     try {
-      for await (const line of lines) {
-        if (life.signal.aborted || line.event === 'left') break;
-        this.#hear(line);
+      for await (const event of events) {
+        if (controller.signal.aborted || event.event === 'left') break;
+        this.#onEvent(event);
         cancel();
-        cancel = watch();
+        cancel = startTimeout();
       }
-      life.abort(new Error('the port has ended the connection'));
+      controller.abort(new Error('the port closed the connection'));
     } catch (error) {
-      life.abort(error);
+      controller.abort(error);
     }
     cancel();
     this.changes.notify();
   }
 
-  /** No line gives time: it may have waited in a buffer. */
-  #hear({ event, token, ttl_ms, hang_ms, why }: PortMessage): void {
+  /** An event never extends the deadline: it may have been buffered. */
+  #onEvent({ event, token, ttl_ms, hang_ms, why }: PortMessage): void {
     if (event === 'contends') {
-      if (isLength(ttl_ms)) this.ttlMs = ttl_ms;
-      this.#hangMs = isLength(hang_ms) ? hang_ms : this.ttlMs;
+      if (isDuration(ttl_ms)) this.ttlMs = ttl_ms;
+      this.#hangMs = isDuration(hang_ms) ? hang_ms : this.ttlMs;
     } else if (event === 'elected' && typeof token === 'bigint') {
-      this.#named = token;
+      this.#latestToken = token;
       this.token ??= token;
       if (token !== this.token) this.#finish('lost');
-    } else if (event === 'lost') {
-      this.#finish('lost');
-    } else if (event === 'hand_over') {
-      this.#finish('hand_over');
+    } else if (event === 'lost' || event === 'hand_over') {
+      this.#finish(event);
     } else if (event === 'refused') {
-      const title = 'the store does not let this candidate contend';
+      const title = 'the store rejects this candidate';
       throw new Refused({ title, detail: String(why), next: 'wait', code: 'refused', retryable: true });
     }
     this.changes.notify();
   }
 
   #finish(end: NonNullable<Candidacy['end']>, failure?: unknown): void {
-    if (end === 'lost') [this.deadline, this.#key] = [0, undefined];
+    if (end === 'lost') {
+      this.deadline = 0;
+      this.#resumeKey = undefined;
+    }
     if (this.end !== 'lost') this.end = end;
     this.failure ??= failure;
     this.changes.notify();
   }
 
-  async #keep(): Promise<void> {
+  async #keepAlive(): Promise<void> {
     while (this.#connection) {
-      const failure = await this.#attend(this.#connection);
+      const failure = await this.#sendChecks(this.#connection);
       if (this.#closed.signal.aborted) return;
-      this.#connection.life.abort();
-      if (this.#key === undefined) return this.#finish('disconnected', this.end ? undefined : failure);
+      this.#connection.controller.abort();
+      if (this.#resumeKey === undefined) return this.#finish('disconnected', this.end ? undefined : failure);
       this.#isMoving = true;
       try {
-        if (!(await this.#move(failure))) return;
+        if (!(await this.#resume(failure))) return;
       } finally {
         this.#isMoving = false;
         this.changes.notify();
@@ -167,77 +229,100 @@ export class Candidacy {
     }
   }
 
-  /** Checks until this connection is of no more use, and gives the cause. */
-  async #attend({ port, life }: Connection): Promise<unknown> {
-    const isGone = () => life.signal.aborted || this.#closed.signal.aborted;
-    for (let misses = 0; !isGone(); ) {
+  /** Sends checks until this connection fails, and returns the cause. */
+  async #sendChecks({ port, portId, controller }: Connection): Promise<unknown> {
+    const isClosed = () => controller.signal.aborted || this.#closed.signal.aborted;
+    const check = (signal: AbortSignal) => port.check(this.#request, { port: portId }, signal);
+    let hasSucceeded = false;
+    for (let failures = 0; !isClosed(); ) {
       const { token } = this;
       const hangMs = this.#hangMs;
-      const asked = now();
-      try {
-        const answer = await withTimeout(this.ttlMs / 4, life.signal, (signal) => port.check(this.#request, signal));
-        if (isGone()) break;
-        misses = 0;
-        this.#selector.succeeded();
-        if (token !== undefined) this.#believe(answer, asked);
-      } catch (error) {
-        if (isGone()) break;
-        misses += 1;
-        // Without a key, to leave costs the tenure or the place in the queue: one miss is not worth that.
-        if (this.#key !== undefined || misses > 1 || hasCode(error, 'no_candidate')) return error;
+      const began = now();
+      if (began - this.#unconfirmedSince > this.ttlMs && began > this.deadline) {
+        this.isStranded = true;
+        this.#finish('disconnected');
       }
-      const hasNews = () => isGone() || this.token !== token || this.#hangMs !== hangMs;
-      await this.changes.until(hasNews, this.#pauseMs(misses));
-      if (token !== undefined) this.#noteStall(now() - asked);
+      try {
+        const { sent, response } = await this.#send(this.ttlMs / 4, controller.signal, check);
+        if (isClosed()) break;
+        failures = 0;
+        hasSucceeded = true;
+        this.#selector.succeeded();
+        if (token !== undefined) this.#renew(response, sent);
+        if (this.#shouldLeavePort(port, response)) return new Error(`${port.name} is not renewing the lease`);
+      } catch (error) {
+        if (isClosed()) break;
+        failures += 1;
+        const isMisrouted = hasCode(error, 'no_candidate') && !hasSucceeded && !portId;
+        if (isMisrouted) this.#selector.logThrottled('balancer', `${error.message}. ${BALANCER_HINT}`);
+        if (hasCode(error, 'wrong_port')) this.#selector.logThrottled('balancer', error.message);
+        // Without a key, leaving costs the tenure or the place in the queue: one failure is not worth that.
+        if (this.#resumeKey !== undefined || failures > 1 || hasCode(error, 'no_candidate')) return error;
+      }
+      const hasChanged = () => isClosed() || this.token !== token || this.#hangMs !== hangMs;
+      await this.changes.until(hasChanged, this.#checkIntervalMs(failures));
+      if (token !== undefined) this.#logStall(now() - began);
     }
-    return life.signal.reason;
+    return controller.signal.reason;
   }
 
-  #pauseMs(misses: number): number {
-    if (this.token === undefined && misses === 0) return this.#hangMs / 4;
+  /** A port that grants less than half a lease has probably lost its quorum. */
+  #shouldLeavePort(port: Port, { valid_ms = 0 }: PortMessage): boolean {
+    const canMove = this.#resumeKey !== undefined && now() - this.#movedAt > this.ttlMs;
+    if (!canMove || valid_ms >= this.ttlMs / 2) return false;
+    this.#movedAt = now();
+    this.#selector.log(
+      `${port.name} is not renewing the lease for ${this.#request.election}; resuming at the next port`,
+    );
+    return true;
+  }
+
+  #checkIntervalMs(failures: number): number {
+    if (this.token === undefined && failures === 0) return this.#hangMs / 4;
     const isShort = this.deadline - now() < this.ttlMs / 2;
     return Math.min(this.ttlMs / (isShort ? 32 : 8), this.#hangMs / 4);
   }
 
-  /** Counts from before the question, so that no delay makes it believe too long. */
-  #believe({ leads, token, valid_ms, ttl_ms, resume }: PortMessage, asked: number): void {
-    if (this.end === 'lost' || leads !== true || token !== this.token || !isLength(valid_ms)) return;
-    // A leadership whose deadline has passed learns that first, and stays over.
+  /** Counts from before the request was sent, so that no delay extends the deadline. */
+  #renew({ leads, token, valid_ms, ttl_ms, resume }: PortMessage, sent: number): void {
+    if (this.end === 'lost' || leads !== true || token !== this.token || !isDuration(valid_ms)) return;
+    // A leadership that lapsed unnoticed must see that first, and stay lapsed.
     this.changes.notify();
-    if (isLength(ttl_ms)) this.ttlMs = ttl_ms;
-    if (typeof resume === 'string') this.#key = resume;
-    this.deadline = Math.max(this.deadline, asked + valid_ms);
+    if (isDuration(ttl_ms)) this.ttlMs = ttl_ms;
+    if (typeof resume === 'string') this.#resumeKey = resume;
+    this.deadline = Math.max(this.deadline, sent + valid_ms);
+    if (this.hasTime) this.#unconfirmedSince = Number.POSITIVE_INFINITY;
     this.changes.notify();
   }
 
-  /** A check and its pause take half a lease at most, if this process gets to run. */
-  #noteStall(ms: number): void {
+  /** A check and its interval take at most half a lease, unless this process is stalled. */
+  #logStall(ms: number): void {
     if (ms <= this.ttlMs / 2) return;
-    const what = `the leader of ${this.#request.election} did not get to renew for ${Math.round(ms)} ms`;
-    const why = 'the event loop was blocked, or the process stood still';
-    const next = 'An `await` that waits for nothing blocks it too: add `await setImmediate()` of node:timers/promises';
+    const what = `the leader of ${this.#request.election} could not renew for ${Math.round(ms)} ms`;
+    const why = 'the event loop was blocked, or the process was paused';
+    const next = 'Awaiting settled promises blocks it too: add `await setImmediate()` of node:timers/promises';
     this.#selector.logThrottled('stall', `${what}: ${why}. ${next}, or raise ttlMs`);
   }
 
-  /** Goes on with the tenure at the next port that takes it. Gives whether one did. */
-  async #move(cause: unknown): Promise<boolean> {
+  /** Resumes the tenure at the next port that accepts it. Returns whether one did. */
+  async #resume(cause: unknown): Promise<boolean> {
     const { signal } = this.#closed;
     for (let failure = cause; ; ) {
       await this.#selector.failed(failure, signal);
       if (signal.aborted) return false;
       try {
-        await this.#connect(Math.max(this.ttlMs / 2, this.#patienceMs), signal);
+        await this.#connect(signal);
         return true;
       } catch (error) {
         failure = error;
       }
-      // While the lease lasts, the next port may do what this one refuses.
-      const isHopeless = !isRetryable(failure) && now() >= this.deadline;
-      if (hasCode(failure, 'tenure_over') || (isHopeless && hasCode(failure, 'too_old'))) {
+      // While the lease lasts, the next port may accept what this one rejects.
+      const isFatal = !isRetryable(failure) && now() >= this.deadline;
+      if (hasCode(failure, 'tenure_over') || (isFatal && hasCode(failure, 'too_old'))) {
         this.#finish('lost');
         return false;
       }
-      if (isHopeless) throw failure;
+      if (isFatal) throw failure;
     }
   }
 }

@@ -1,19 +1,20 @@
-/** What a candidate asks of a port. */
+/** The validated options of a candidate, and the parameters that they become. */
 
 import { readFileSync, readlinkSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { threadId } from 'node:worker_threads';
 import { badOption, Refused } from './errors.js';
 import type { TryOptions } from './options.js';
-import type { Candidate, Port } from './port.js';
+import type { Candidate, Port, Query } from './port.js';
+import { now } from './time.js';
 
 /** The elections and default ids of this thread's campaigns. */
-const taken = new Set<string>();
+const idsInUse = new Set<string>();
 
-/** By these the kernel tells this process from a later one with its number. */
-function thisProcess(): Record<string, string> {
+/** What the port needs to verify this process with the kernel. Empty without /proc. */
+function processIdentity(): Record<string, string> {
   try {
-    // The second field is the program's name, which may hold blanks and brackets.
+    // The second field is the program's name, which may contain spaces and parentheses.
     const fields = readFileSync('/proc/self/stat', 'latin1').replace(/^.*\) /s, '');
     const started = fields.split(' ')[19];
     const boot = readFileSync('/proc/sys/kernel/random/boot_id', 'latin1').trim();
@@ -24,77 +25,82 @@ function thisProcess(): Record<string, string> {
   }
 }
 
+export const defaultId = () => `${hostname()}-${process.pid}${threadId ? `.${threadId}` : ''}`;
+
 export function checkName(what: string, name: unknown): void {
-  // Half a surrogate pair cannot be written in a URL.
+  // A lone surrogate cannot be encoded in a URL.
   if (typeof name === 'string' && name !== '' && !/\p{Surrogate}/u.test(name)) return;
-  throw badOption(`the ${what} cannot be sent`, 'it is empty, or no text', 'give a string');
+  throw badOption(`the ${what} cannot be sent`, 'it is empty or not valid text', 'give a string');
 }
 
-function millis(name: string, ms: number, least: number): number {
-  if (Number.isSafeInteger(ms) && ms >= least) return ms;
-  throw badOption(`${name} cannot be ${ms}`, 'it counts milliseconds', `give a whole number of ${least} or more`);
+function millis(name: string, ms: number, min: number): number {
+  if (Number.isSafeInteger(ms) && ms >= min) return ms;
+  throw badOption(`${name} cannot be ${ms}`, 'it counts milliseconds', `give a whole number of ${min} or more`);
 }
 
 export class CandidateRequest implements Candidate {
   readonly id: string;
   readonly ttlMs: number;
-  /** Undefined for a candidate that waits for ever. */
-  readonly waitMs: number | undefined;
-  readonly hasSlot: boolean;
+  readonly isSingleAttempt: boolean;
+  /** Whether the attempt is a run of a job, whose result appears in `tenure jobs`. */
+  readonly isJob: boolean;
+  /** When a single attempt stops waiting for its turn, by `now`. */
+  readonly waitUntil: number;
   readonly #hangMs: number;
-  readonly #options: TryOptions;
 
   constructor(
     readonly election: string,
-    options: TryOptions,
+    readonly options: TryOptions,
   ) {
-    const { id, slot, value, ttlMs = 5000, hangMs = Math.max(30_000, ttlMs), waitMs } = options;
+    const { id, slot, value, ttlMs = 5000, hangMs = Math.max(30_000, ttlMs), waitMs, record = true } = options;
     checkName('election', election);
     if (id !== undefined) checkName('id', id);
     if (slot !== undefined) checkName('slot', slot);
     if (value) checkName('value', value);
-    this.#options = options;
-    this.hasSlot = slot !== undefined;
     this.ttlMs = millis('ttlMs', ttlMs, 1);
     this.#hangMs = millis('hangMs', hangMs, 1);
-    this.waitMs = waitMs === undefined ? undefined : millis('waitMs', waitMs, 0);
-    const own = `${hostname()}-${process.pid}${threadId ? `.${threadId}` : ''}`;
-    this.id = id ?? own;
+    this.isSingleAttempt = waitMs !== undefined;
+    this.isJob = this.isSingleAttempt && record;
+    this.waitUntil = now() + millis('waitMs', waitMs ?? 0, 0);
+    this.id = id ?? defaultId();
     if (id !== undefined) return;
-    for (let count = 2; taken.has(this.#seat); count += 1) this.id = `${own}-${count}`;
-    taken.add(this.#seat);
+    for (let count = 2; idsInUse.has(this.#key); count += 1) this.id = `${defaultId()}-${count}`;
+    idsInUse.add(this.#key);
   }
 
-  get #seat(): string {
+  get #key(): string {
     return `${this.election}\n${this.id}`;
+  }
+
+  get remainingWaitMs(): number {
+    return Math.max(0, Math.ceil(this.waitUntil - now()));
   }
 
   /** Frees the default id. */
   end(): void {
-    if (this.#options.id === undefined) taken.delete(this.#seat);
+    if (this.options.id === undefined) idsInUse.delete(this.#key);
   }
 
-  /** The parameters for a port that `can` so much: to contend, or to go on with the tenure of `key`. */
-  query(port: Port, can: string[], key: string | undefined): Record<string, string> {
-    const { value, priority, rank, slot, pid = true } = this.#options;
-    const needed = key === undefined ? { wait_ms: this.waitMs, slot } : { resume: key };
-    for (const [name, given] of Object.entries(needed)) {
-      if (given === undefined || can.includes(name)) continue;
-      const next = 'upgrade Tenure there';
-      throw new Refused({
-        title: `${port.name} is too old`,
-        detail: `it does not know ${name}`,
-        next,
-        code: 'too_old',
-      });
+  /** The parameters for a port with these features: to contend, or to resume the tenure of `resumeKey`. */
+  query(port: Port, features: string[], resumeKey: string | undefined, storeTimeoutMs: number): Query {
+    const { value, priority, rank, slot, pid = true } = this.options;
+    const waitMs = this.isSingleAttempt ? this.remainingWaitMs : undefined;
+    const required = resumeKey === undefined ? { wait_ms: waitMs, slot } : { resume: resumeKey };
+    for (const [name, given] of Object.entries(required)) {
+      if (given === undefined || features.includes(name)) continue;
+      const detail = `it does not support ${name}`;
+      throw new Refused({ title: `${port.name} is too old`, detail, next: 'upgrade Tenure there', code: 'too_old' });
     }
-    const all = {
+    const ifSupported = (feature: string, query: Query) => (features.includes(feature) ? query : {});
+    return {
       ...{ checks: true, ttl_ms: this.ttlMs, value, priority, rank },
-      ...(pid && can.includes('pid') && thisProcess()),
-      ...(can.includes('hang_ms') && { hang_ms: this.#hangMs }),
-      ...(can.includes('resume') && key === undefined && { resumable: true }),
-      ...needed,
+      ...(pid && ifSupported('pid', processIdentity())),
+      ...ifSupported('hang_ms', { hang_ms: this.#hangMs }),
+      ...ifSupported('grant', { grant: true }),
+      ...ifSupported('timeout_ms', { timeout_ms: Math.ceil(storeTimeoutMs) }),
+      ...(this.isJob && ifSupported('result', { run: true })),
+      ...(resumeKey === undefined && ifSupported('resume', { resumable: true })),
+      ...required,
     };
-    return Object.fromEntries(Object.entries(all).flatMap(([name, it]) => (it == null ? [] : [[name, String(it)]])));
   }
 }

@@ -6,7 +6,7 @@ import type { TLSSocket } from 'node:tls';
 import { type Credentials, readCredentials } from './credentials.js';
 import { badOption, Refused } from './errors.js';
 import type { ConnectOptions } from './options.js';
-import type { Candidate, ElectionEvent, Port, PortMessage, View } from './port.js';
+import type { Candidate, ElectionEvent, Port, PortMessage, Query, View } from './port.js';
 import { onAbort } from './time.js';
 
 const MAX_LINE_LENGTH = 1 << 20;
@@ -89,7 +89,12 @@ function parseUrl(given: string): URL {
 }
 
 const electionPath = (election: string) => `/v1/elections/${encodeURIComponent(election)}`;
-const candidatePath = ({ election, id }: Candidate) => `${electionPath(election)}/candidates/${encodeURIComponent(id)}`;
+
+function candidatePath({ election, id }: Candidate, query: Query, suffix = ''): string {
+  const pairs = Object.entries(query).filter(([, value]) => value != null);
+  const search = pairs.map(([name, value]) => `${name}=${encodeURIComponent(String(value))}`).join('&');
+  return `${electionPath(election)}/candidates/${encodeURIComponent(id)}${suffix}${search && `?${search}`}`;
+}
 
 interface Request {
   method: string;
@@ -130,25 +135,23 @@ export class HttpPort implements Port {
     }
   }
 
-  async contend(
-    candidate: Candidate,
-    query: Record<string, string>,
-    signal: AbortSignal,
-  ): Promise<AsyncIterable<PortMessage>> {
-    const parameters = Object.entries(query).map(([name, value]) => `${name}=${encodeURIComponent(value)}`);
-    const path = `${candidatePath(candidate)}?${parameters.join('&')}`;
-    const response = await this.#open({ method: 'PUT', path, signal, isStream: true });
+  async contend(candidate: Candidate, query: Query, signal: AbortSignal): Promise<AsyncGenerator<PortMessage, void>> {
+    const response = await this.#open({ method: 'PUT', path: candidatePath(candidate, query), signal, isStream: true });
     return (async function* () {
       for await (const line of lines(response)) if (line.trim()) yield parse<PortMessage>(line);
     })();
   }
 
-  check(candidate: Candidate, signal: AbortSignal): Promise<PortMessage> {
-    return this.#call('POST', `${candidatePath(candidate)}/check`, signal);
+  check(candidate: Candidate, query: Query, signal: AbortSignal): Promise<PortMessage> {
+    return this.#call('POST', candidatePath(candidate, query, '/check'), signal);
   }
 
-  async release(candidate: Candidate, token: bigint | undefined, signal: AbortSignal): Promise<void> {
-    await this.#call('DELETE', candidatePath(candidate) + (token === undefined ? '' : `?token=${token}`), signal);
+  async release(candidate: Candidate, query: Query, signal: AbortSignal): Promise<void> {
+    await this.#call('DELETE', candidatePath(candidate, query), signal);
+  }
+
+  async report(candidate: Candidate, query: Query, signal: AbortSignal): Promise<void> {
+    await this.#call('POST', candidatePath(candidate, query, '/result'), signal);
   }
 
   async view(election: string, signal: AbortSignal): Promise<View> {

@@ -45,4 +45,6 @@ export interface TryOptions extends LeadOptions {
   waitMs?: number | undefined;
   /** Lead only if neither this key nor a later one, byte by byte, has been taken. */
   slot?: string | undefined;
+  /** Whether the run and its result appear in `tenure jobs`. Set it to false for a plain lock. Default: true. */
+  record?: boolean | undefined;
 }

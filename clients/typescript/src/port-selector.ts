@@ -15,6 +15,9 @@ const toConsole: Log = (message) => console.warn(`tenure: ${message}`);
 /** By logger: when each ongoing problem was logged, so that a hundred campaigns log it only once. */
 const loggedProblems = new WeakMap<Log, Map<string, number>>();
 
+/** By list of ports: the index of the one that last responded to a single attempt. */
+const lastGood = new Map<string, number>();
+
 function resolvePorts(options: ConnectOptions): Port[] {
   if (options.store) return [options.store.port];
   const given = options.url ?? (process.env.TENURE_HTTP?.trim() || '127.0.0.1:7480');
@@ -28,13 +31,16 @@ export class PortSelector {
   readonly #log: Log;
   readonly #logged: Map<string, number>;
   readonly #names: string;
+  readonly #isSticky: boolean;
   #index = 0;
   #failures = 0;
   #refusal: string | undefined;
 
-  constructor(options: ConnectOptions) {
+  constructor(options: ConnectOptions, isSticky = false) {
     this.#all = resolvePorts(options);
     this.#names = this.#all.map((port) => port.name).join(', ');
+    this.#isSticky = isSticky && this.#all.length > 1;
+    if (this.#isSticky) this.#index = lastGood.get(this.#names) ?? 0;
     this.#log = options.log ?? toConsole;
     this.#logged = loggedProblems.get(this.#log) ?? new Map();
     loggedProblems.set(this.#log, this.#logged);
@@ -53,6 +59,11 @@ export class PortSelector {
     return this.#failures >= this.#all.length;
   }
 
+  /** Whether a single attempt may give up. One address may be a balancer for several ports. */
+  get triedEnough(): boolean {
+    return this.allFailed && this.#failures >= 3;
+  }
+
   /** Returns to the first port, which should be the nearest. */
   rewind(): void {
     this.#index = 0;
@@ -61,16 +72,19 @@ export class PortSelector {
   succeeded(): void {
     this.#failures = 0;
     this.#refusal = undefined;
+    if (this.#isSticky) lastGood.set(this.#names, this.#index % this.#all.length);
     if (this.#logged.delete(this.#names)) this.log(`${this.current.name} is reachable`);
   }
 
   /** Moves to the next port, with exponential backoff. */
-  async failed(error: unknown, signal: AbortSignal | undefined): Promise<void> {
+  async failed(error: unknown, signal: AbortSignal | undefined, isExpected = false): Promise<void> {
     this.#failures += 1;
     if (hasCode(error, 'duplicate', 'banned')) {
       // Every port would respond the same.
-      if (this.#refusal !== error.code) this.log(`retrying after a rejection: ${error.message}`);
-      this.#refusal = error.code;
+      if (this.#refusal !== error.code && !isExpected) {
+        this.log(`retrying after a rejection: ${error.message}`);
+        this.#refusal = error.code;
+      }
     } else {
       this.#index += 1;
       // The first failure may only be a closed connection, so it does not count.

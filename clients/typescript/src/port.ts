@@ -1,5 +1,8 @@
 /** The interface of a port, implemented by `HttpPort` and by the test double. */
 
+/** Undefined parameters are omitted. */
+export type Query = Record<string, string | number | bigint | boolean | undefined>;
+
 export interface Candidate {
   election: string;
   id: string;
@@ -15,6 +18,7 @@ export interface PortMessage {
   leads?: boolean;
   valid_ms?: number;
   resume?: string;
+  port?: string;
 }
 
 export interface Leader {
@@ -39,13 +43,10 @@ export interface Port {
   readonly name: string;
   /** What the port supports beyond the first release. */
   features(signal: AbortSignal): Promise<string[]>;
-  contend(
-    candidate: Candidate,
-    query: Record<string, string>,
-    signal: AbortSignal,
-  ): Promise<AsyncIterable<PortMessage>>;
-  check(candidate: Candidate, signal: AbortSignal): Promise<PortMessage>;
-  release(candidate: Candidate, token: bigint | undefined, signal: AbortSignal): Promise<void>;
+  contend(candidate: Candidate, query: Query, signal: AbortSignal): Promise<AsyncGenerator<PortMessage, void>>;
+  check(candidate: Candidate, query: Query, signal: AbortSignal): Promise<PortMessage>;
+  release(candidate: Candidate, query: Query, signal: AbortSignal): Promise<void>;
+  report?(candidate: Candidate, query: Query, signal: AbortSignal): Promise<void>;
   view(election: string, signal: AbortSignal): Promise<View>;
   /** The current state of the election, then its events. A keepalive is null. */
   events(election: string, signal: AbortSignal): AsyncIterable<ElectionEvent | null>;

@@ -1,12 +1,12 @@
 /** In-process elections, for tests and for systems that cannot run a node. */
 
 import { Refused } from './errors.js';
-import type { Candidate, ElectionEvent, Leader, Port, PortMessage, View } from './port.js';
+import type { Candidate, ElectionEvent, Leader, Port, PortMessage, Query, View } from './port.js';
 import { Notifier, onAbort } from './time.js';
 
 interface Registration {
   id: string;
-  query: Record<string, string>;
+  query: Query;
   lines: PortMessage[];
   /** Evicted candidates are not elected again. */
   isEvicted?: boolean;
@@ -34,7 +34,7 @@ function refused(code: string, detail: string, next = 'check the state of the el
 function viewOf({ tenure }: Election): View {
   if (!tenure) return { view: 'vacant', leader: null };
   const { id, query } = tenure.registration;
-  return { view: 'led', leader: { id, value: query.value ?? id, token: tenure.token } };
+  return { view: 'led', leader: { id, value: String(query.value ?? id), token: tenure.token } };
 }
 
 /** An in-memory port. A tenure lasts until its candidate leaves. */
@@ -70,24 +70,20 @@ class MemoryPort implements Port {
     return ['wait_ms', 'slot'];
   }
 
-  async contend(
-    candidate: Candidate,
-    query: Record<string, string>,
-    signal: AbortSignal,
-  ): Promise<AsyncIterable<PortMessage>> {
+  async contend(candidate: Candidate, query: Query, signal: AbortSignal): Promise<AsyncGenerator<PortMessage, void>> {
     signal.throwIfAborted();
     const election = this.election(candidate.election);
     if (election.registrations.some((other) => other.id === candidate.id)) {
       throw refused('duplicate', `${candidate.id} contends already`, 'give every candidate a unique id');
     }
-    const registration: Registration = { id: candidate.id, query, lines: [] };
+    const registration: Registration = { id: candidate.id, query, lines: [{ event: 'contends' }] };
     election.registrations.push(registration);
     onAbort(signal, () => this.#leave(election, registration));
     this.elect(election);
     if (query.wait_ms !== undefined) {
       const leads = () => election.tenure?.registration === registration;
       await this.changes.until(() => leads() || signal.aborted, Number(query.wait_ms));
-      const { slot } = query;
+      const slot = query.slot?.toString();
       const isTaken = slot !== undefined && Buffer.compare(Buffer.from(slot), Buffer.from(election.slot ?? '')) <= 0;
       if (!leads() || isTaken) {
         this.#leave(election, registration);
@@ -124,7 +120,7 @@ class MemoryPort implements Port {
   }
 
   /** Yields the items of the queue, and a keepalive as often as a port does. */
-  async *#drain<T>(queue: T[], signal: AbortSignal, keepalive: T): AsyncGenerator<T> {
+  async *#drain<T>(queue: T[], signal: AbortSignal, keepalive: T): AsyncGenerator<T, void> {
     onAbort(signal, () => this.changes.notify());
     while (!signal.aborted) {
       await this.changes.until(() => queue.length > 0 || signal.aborted, 15_000);

@@ -3,7 +3,9 @@
 import assert from 'node:assert/strict';
 import { describe, it, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Child, example, freeAddress, LONG, node, queued, until } from './support.mjs';
+import { isDeepStrictEqual } from 'node:util';
+import { tryLead } from 'tenure';
+import { Child, checkNestLifecycle, example, freeAddress, LONG, node, queued, until } from './support.mjs';
 
 const CRON = example('node-cron').replace('0 3 * * *', '* * * * * *');
 const DONE = /the work of (\S+) is done/;
@@ -12,41 +14,42 @@ function nest(t: TestContext, url: string, ttlMs: number, env = {}): Child {
   return new Child(t, ['build/apps/nest.mjs'], { TENURE_HTTP: url, TTL_MS: String(ttlMs), ...env });
 }
 
-describe('frameworks', { concurrency: 3 }, () => {
-  it('node-cron runs no tick twice, through a freeze of each replica and a SIGTERM', async (t) => {
-    const env = { TENURE_HTTP: (await node(t)).url };
-    const source = `${CRON.replace("'nightly'", "'eu:nightly'")} console.log('scheduled');`;
-    const [a, b] = [Child.of(t, source, env), Child.of(t, source, env)];
-    const ticks = () => [...a.found(DONE), ...b.found(DONE)];
-    const moreOf = (seen: () => string[], count: number) => {
-      const before = seen().length;
-      return until('more ticks', () => seen().length >= before + count);
-    };
-    await Promise.all([a.says(/scheduled/), b.says(/scheduled/)]);
-    await moreOf(ticks, 3);
-    for (const [frozen, other] of [
-      [a, b],
-      [b, a],
-    ] as const) {
-      frozen.process.kill('SIGSTOP');
-      await moreOf(() => other.found(DONE), 2);
-      // It wakes up within the tick that the other one has just run.
-      frozen.process.kill('SIGCONT');
-      await moreOf(ticks, 2);
-    }
-    a.process.kill('SIGTERM');
-    await a.ends(0);
-    await moreOf(() => b.found(DONE), 2);
-    assert.deepEqual(ticks(), [...new Set(ticks())]);
-  });
+/** By job, without the hash in its name: the result of its last run. */
+async function jobResults(url: string): Promise<Record<string, string>> {
+  type Job = { election: string; last_run?: { result: string } };
+  const { jobs } = (await (await fetch(`${url}/v1/jobs`)).json()) as { jobs: Job[] };
+  return Object.fromEntries(jobs.map((job) => [job.election.replace(/-\w{16}$/, ''), `${job.last_run?.result}`]));
+}
 
+describe('frameworks', { concurrency: 4 }, () => {
   it('node-cron skips and logs a tick for which no port answers', async (t) => {
-    const alone = Child.of(t, CRON.replace('coordinator()', 'coordinator({ ttlMs: 200, waitMs: 0 })'), {
+    const alone = Child.of(t, CRON.replace('{ cron }', '{ ttlMs: 200, waitMs: 0 }'), {
       TENURE_HTTP: await freeAddress(),
     });
     await until('the error', () => /cannot tell whose turn it is in nightly/.test(alone.errors));
     assert.deepEqual(alone.found(DONE), []);
   });
+
+  it('node-cron accepts any task name, and reports results like tryLead', async (t) => {
+    const { url } = await node(t);
+    const source = `${CRON.replace("'nightly'", "'nächtlicher Lauf'")}
+      cron.schedule('* * * * * *', () => { throw new Error('no'); }, { name: 'broken', distributed: true });`;
+    await Child.of(t, source, { TENURE_HTTP: url }).says(DONE);
+    await tryLead('good', () => {}, { url });
+    await assert.rejects(tryLead('bad', () => assert.fail('line\nbreak'), { url }));
+    await tryLead('lock', () => {}, { url, record: false });
+    const expected = { bad: 'failed', broken: 'failed', good: 'succeeded', n_chtlicher_Lauf: 'succeeded' };
+    await until('the results', async () => isDeepStrictEqual(await jobResults(url), expected));
+  });
+
+  it('node-cron logs the ticks that a slot from the future blocks', async (t) => {
+    const { url } = await node(t);
+    await tryLead('nightly', () => {}, { url, slot: '2999-01-01T00:00:00.000Z' });
+    const child = Child.of(t, CRON, { TENURE_HTTP: url });
+    await until('the warning', () => /the later slot 2999-01-01\S+ is already taken/.test(child.errors));
+  });
+
+  it('Nest 12 orders its hooks and jobs', async (t) => checkNestLifecycle(t, 'build/apps/lifecycle.mjs'));
 
   it('Nest hands over at SIGTERM, after its running job', async (t) => {
     const { url } = await node(t);

@@ -1,11 +1,14 @@
 /** The tarball in an empty project: the README's examples, as modules of both kinds and with their types. */
 
 import assert from 'node:assert/strict';
-import { execFileSync } from 'node:child_process';
-import { readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { execFile, execFileSync } from 'node:child_process';
+import { copyFileSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { it } from 'node:test';
-import { Child, example, node, PACKAGE, scratch } from './support.mjs';
+import { promisify } from 'node:util';
+import { buildSync, type Format } from 'esbuild';
+import { Child, checkNestLifecycle, example, node, PACKAGE, scratch } from './support.mjs';
 
 const FIRST = example('Tenure for Node');
 /** CommonJS has no `await` at the top. */
@@ -20,6 +23,35 @@ const TYPES = `
   // @ts-expect-error: a token is no number.
   void tryLead('e', ({ token }): number => token, { store: new MemoryStore() });
   token.then((it) => console.log('token', it));`;
+
+const TARBALL = join(PACKAGE, 'build/tenure-0.1.0.tgz');
+
+it('import and require share one copy of each module', async () => {
+  for (const name of ['tenure', 'tenure/nest', 'tenure/node-cron', 'tenure/testing']) {
+    const { default: all, ...named } = await import(name);
+    assert.deepEqual(named, { ...createRequire(import.meta.url)(name) });
+    assert(Object.keys(named).every((key) => all[key] === named[key]));
+  }
+});
+
+it('the manifest for installs from git mirrors the package', () => {
+  const manifest = (path: string) => readFileSync(join(PACKAGE, path), 'utf8').replaceAll('/clients/typescript', '');
+  const root = JSON.parse(manifest('../../package.json'));
+  const own = JSON.parse(manifest('package.json'));
+  for (const key of ['version', 'engines', 'exports', 'typesVersions', 'peerDependencies', 'peerDependenciesMeta']) {
+    assert.deepEqual(root[key], own[key]);
+  }
+});
+
+it('Nest 10, the oldest supported version, orders its hooks and jobs', async (t) => {
+  const project = scratch(t);
+  const nest = ['@nestjs/common@10.0.0', '@nestjs/core@10.0.0', '@nestjs/schedule@3.0.0'];
+  const install = ['install', '--prefer-offline', '--no-audit', '--ignore-scripts', TARBALL, ...nest];
+  writeFileSync(join(project, 'package.json'), '{}');
+  await promisify(execFile)('npm', [...install, 'reflect-metadata@0.1.13', 'rxjs@7.8.2'], { cwd: project });
+  copyFileSync(join(PACKAGE, 'build/apps/lifecycle.mjs'), join(project, 'app.mjs'));
+  await checkNestLifecycle(t, join(project, 'app.mjs'));
+});
 
 it('the tarball works in an empty project', async (t) => {
   const project = scratch(t);
@@ -38,11 +70,22 @@ it('the tarball works in an empty project', async (t) => {
     child.process.kill('SIGKILL');
   };
   write('package.json', '{}');
-  run('npm', 'install', '--offline', '--no-audit', join(PACKAGE, 'build/tenure-0.1.0.tgz'));
+  run('npm', 'install', '--offline', '--no-audit', TARBALL);
   const installed = readdirSync(join(project, 'node_modules')).filter((name) => !/^[.@]/.test(name));
   assert.deepEqual(installed, ['tenure']);
   write('plain.mjs', FIRST);
   await works('plain.mjs', /billing under token \d+/);
+  write('entry.js', FIRST_IN_COMMONJS);
+  for (const [format, file] of Object.entries({ esm: 'bundle.mjs', cjs: 'bundle.cjs' })) {
+    const options = { bundle: true, platform: 'node', format: format as Format } as const;
+    const { warnings } = buildSync({
+      ...options,
+      entryPoints: [join(project, 'entry.js')],
+      outfile: join(project, file),
+    });
+    assert.deepEqual(warnings, []);
+    await works(file, /billing under token \d+/);
+  }
 
   for (const name of ['@types', '@nestjs', 'node-cron']) {
     rmSync(join(project, 'node_modules', name), { recursive: true, force: true });

@@ -4,8 +4,8 @@ import assert from 'node:assert/strict';
 import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, it } from 'node:test';
-import { local } from 'tenure';
-import { Child, node, scratch, until } from './support.mjs';
+import { lead, local } from 'tenure';
+import { Child, node, PACKAGE, scratch, until } from './support.mjs';
 
 const START = `import { local } from 'tenure'; console.log('pid', (await local()).pid);`;
 
@@ -51,7 +51,31 @@ describe('local()', { concurrency: 4 }, () => {
     }
   });
 
-  it('fails with the words of the program', async (t) => {
+  it('shares the node of a directory, and restarts it when its owner ends', async (t) => {
+    const dataDir = scratch(t);
+    const source = `${START.replace('local()', `local({ dataDir: '${dataDir}' })`)} setInterval(() => {}, 1000);`;
+    const owner = Child.of(t, source);
+    const pid = await owner.says(/pid (\d+)/);
+    const shared = await node(t, { dataDir });
+    assert.equal(String(shared.pid), pid);
+    owner.process.kill('SIGKILL');
+    await until('the end of the node', () => hasEnded(pid));
+    assert.equal(await lead('e', () => 'led', { url: shared.url, log() {} }), 'led');
+  });
+
+  it('gives the workers of node:cluster one node', async (t) => {
+    const TMPDIR = scratch(t);
+    const source = `
+      const cluster = require('node:cluster');
+      if (cluster.isPrimary) for (const _ of 'abc') cluster.fork();
+      else require('${PACKAGE}').local().then(({ url }) => console.log('url', url));`;
+    writeFileSync(join(TMPDIR, 'app.cjs'), source);
+    const primary = new Child(t, [join(TMPDIR, 'app.cjs')], { TMPDIR });
+    await primary.says(/url (.*)/, 2);
+    assert.equal(new Set(primary.found(/url (.*)/)).size, 1);
+  });
+
+  it('fails with the error of the program', async (t) => {
     const http = (await node(t)).url.replace('http://', '');
     await assert.rejects(local({ http }), /did not start a node: .*in use/s);
   });

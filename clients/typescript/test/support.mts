@@ -108,6 +108,10 @@ export class Child {
     return new Child(t, ['--input-type=module', '-e', source], env);
   }
 
+  get hasEnded(): boolean {
+    return this.#end !== undefined;
+  }
+
   /** The first group of each line that matches, or the whole match. */
   found(pattern: RegExp): string[] {
     return this.lines.flatMap((line) => pattern.exec(line)?.at(-1) ?? []);
@@ -127,8 +131,24 @@ export class Child {
   }
 }
 
-/** The first block of code below a heading of the README. */
+/** The first JavaScript or TypeScript block below a heading of the README. */
 export function example(heading: string): string {
   const [, section = ''] = readFileSync(join(PACKAGE, 'README.md'), 'utf8').split(`# ${heading}\n`);
-  return /```\w+\n(.*?)```/s.exec(section)?.[1] ?? assert.fail(`no example for ${heading}`);
+  return /```[jt]s\n(.*?)```/s.exec(section)?.[1] ?? assert.fail(`no example for ${heading}`);
+}
+
+/** Runs `apps/lifecycle.mts` twice: the first leads from its start and stalls, the second takes over. */
+export async function checkNestLifecycle(t: TestContext, app: string): Promise<void> {
+  const { url } = await node(t);
+  const first = new Child(t, [app], { TENURE_HTTP: url });
+  await first.says(/^ran at the start/);
+  await first.says(/^interval after the stall/);
+  const second = new Child(t, [app], { TENURE_HTTP: url });
+  await queued(url, 'jobs');
+  first.process.kill('SIGTERM');
+  await first.ends('SIGTERM');
+  assert.deepEqual(first.found(/^(?:job ended|closed)/), ['job ended', 'closed', 'closed', 'closed']);
+  const lastOfFirst = Number(first.found(/^interval .* at (\d+)/).at(-1));
+  assert(Number(await second.says(/^interval .* at (\d+)/)) - lastOfFirst >= 990, 'an interval was cut short');
+  assert.match(second.lines.join('\n'), /skipped the runs of Jobs.atStart/);
 }

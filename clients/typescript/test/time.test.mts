@@ -1,8 +1,9 @@
 /** Deadlines when timers do not fire. These tests block the process or move its clock, so they run one by one. */
 
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { it } from 'node:test';
-import { type Leadership, lead } from 'tenure';
+import { type Leadership, lead, resume } from 'tenure';
 import { MemoryStore } from 'tenure/testing';
 import { candidate, LONG, node, until } from './support.mjs';
 
@@ -51,10 +52,37 @@ for (const [name, goesOn] of Object.entries(loops)) {
   });
 }
 
-it('a body that returns after its deadline has not finished', async () => {
+it('a body that blocks past its deadline has finished if its token is confirmed', async (t) => {
+  const at = { url: (await node(t)).url, ttlMs: 2000, log() {} };
   let runs = 0;
-  const body = () => (++runs === 1 ? block(1100) : 'in time');
-  assert.equal(await lead('e', body, { store: new MemoryStore(), ttlMs: 1000, log() {} }), 'in time');
+  const body = () => block(++runs === 1 ? 2100 : 0) && runs;
+  assert.equal(await lead('e', body, at), 1);
+});
+
+it('a body that blocks past its deadline runs again if its tenure has ended', async () => {
+  const store = new MemoryStore();
+  const body = ({ token }: Leadership) => {
+    if (token > 1n) return 'second tenure';
+    store.evict('e');
+    return block(1100);
+  };
+  assert.equal(await lead('e', body, { store, ttlMs: 1000, log() {} }), 'second tenure');
+});
+
+it('resume waits out a stall, and ends at a hand-over', async () => {
+  const store = new MemoryStore();
+  const body = async (first: Leadership) => {
+    if (first.token > 1n) return;
+    block(1100);
+    const second = await resume(first);
+    assert.deepEqual([first.check(), second?.check(), second?.token], [false, true, 1n]);
+    store.transfer('e');
+    await once(second?.signal as AbortSignal, 'abort');
+    steps.push(await resume(first));
+  };
+  const steps: unknown[] = [];
+  await lead('e', body, { store, ttlMs: 1000, log() {} });
+  assert.deepEqual(steps, [undefined]);
 });
 
 it('a sleep of the machine ends the leadership, also after the wall clock was set back', async (t) => {

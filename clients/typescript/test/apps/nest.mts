@@ -16,7 +16,7 @@ class Jobs {
   @Cron('* * * * * *')
   @LeaderOnly()
   tick() {
-    console.log(`cron ${this.tenure.leadership.token}`);
+    console.log(`cron ${this.tenure.leadership.token} at ${new Date().toISOString()}`);
   }
 
   /** The decorators stand in the other order here. */
