@@ -7,11 +7,13 @@ unset PYTHONPATH PYTHONDONTWRITEBYTECODE "${!TENURE_HTTP@}"
 mkdir -p "$out"
 (
     flock 9
-    cmp --silent "$tools_list" "$out/tools/installed.txt" && exit
+    oldest_list=${tools_list%.txt}-oldest.txt
+    cat "$tools_list" "$oldest_list" | cmp --silent - "$out/tools/installed.txt" && exit
     python3 -m venv --clear "$out/tools"
     "$out/tools/bin/pip" install --quiet --no-compile --no-deps -r "$tools_list"
-    # An empty environment builds the sdist with this, without a registry.
+    "$out/tools/bin/pip" install --quiet --no-compile --no-deps --target "$out/tools/oldest" -r "$oldest_list"
+    # An empty environment builds the package with this, without a registry.
     "$out/tools/bin/pip" download --quiet --dest "$out/wheels" "$(grep ^flit_core "$tools_list")"
-    cp "$tools_list" "$out/tools/installed.txt"
+    cat "$tools_list" "$oldest_list" >"$out/tools/installed.txt"
 ) 9>"$out/lock"
 PATH=$out/tools/bin:$PATH

@@ -21,6 +21,7 @@ HERE = Path(__file__).parent
 TIMEOUT = 60
 # For tests that expect one unbroken tenure on a busy machine, and never wait for a lease.
 LONG = 30
+DJANGO = {"DJANGO_SETTINGS_MODULE": "settings"}
 
 
 def until(what: str, found: Callable[[], T | None]) -> T:
@@ -128,12 +129,22 @@ class Stage:
     def worker(self, arguments: str = "", **variables: str) -> Process:
         return self.python(str(HERE / "worker.py"), self.election, *arguments.split(), **variables)
 
-    def node(self, *arguments: str) -> Process:
+    def node(self, *arguments: str, listen: str = "127.0.0.1:0") -> Process:
         program = os.environ["TENURE_PROGRAM"]
-        usual = ["--json", "--id=n1", "--data-dir=node", "--listen=127.0.0.1:0"]
+        usual = ["--json", "--id=n1", "--data-dir=node", f"--listen={listen}"]
         node = self.start(program, "node", *usual, *arguments)
         until("the node", lambda: "node_started" in node.other)
         return node
+
+    def redis(self, address: str) -> Process:
+        host, port = address.split(":")
+        server = self.start("redis-server", "--bind", host, "--port", port, "--save", "")
+        until("Redis", lambda: "Ready to accept" in server.other)
+        return server
+
+    def beat(self, app: str, file: str, *options: str, **variables: str) -> Process:
+        command = ["-m", "celery", "-A", app, "beat", "-S", "tenure", "-s", file, *options]
+        return self.python(*command, **variables)
 
     def waits(self, count: int = 1) -> list[str]:
         """Waits until so many candidates are in the queue, and gives their ids."""

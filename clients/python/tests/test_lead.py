@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ctypes
 import logging
+import os
 import queue
+import subprocess
 import threading
 import time
 
 import pytest
-from support import LONG, TIMEOUT, ask, until
+from support import LONG, TIMEOUT, Stage, ask, free_address, until
 
 import tenure
 from tenure import Leadership, Ports
@@ -226,3 +229,122 @@ def test_observers_follow(at: Ports, election: str) -> None:
         assert next(it for it in events if it["leader"])["leader"]["id"] == "a"
         assert asyncio.run(now()) == "a"
     assert next(it for it in events if not it["leader"])["view"] == "vacant"
+
+
+def hold_the_gil(seconds: float) -> None:
+    ctypes.PyDLL(None).usleep(int(seconds * 1e6))
+
+
+@pytest.mark.parametrize("in_task", [False, True], ids=["thread", "task"])
+def test_a_body_that_stalls_past_its_lease_runs_once(
+    node: tenure.LocalNode, election: str, in_task: bool
+) -> None:
+    calls = []
+
+    def body(leadership: Leadership) -> int:
+        calls.append(leadership.token)
+        hold_the_gil(2.1 if len(calls) == 1 else 0)
+        return len(calls)
+
+    async def async_body(leadership: Leadership) -> int:
+        return body(leadership)
+
+    campaign = tenure.campaign(election, at=node, ttl=2)
+    assert (asyncio.run(campaign.alead(async_body)) if in_task else campaign.lead(body)) == 1
+
+
+def test_a_body_that_returns_after_a_loss_runs_again(caplog: pytest.LogCaptureFixture) -> None:
+    def body(leadership: Leadership) -> int:
+        if leadership.token == 1:
+            store.revoke("jobs")
+            until("the loss", lambda: "remaining=0.000" in repr(leadership))
+        return leadership.token
+
+    with Store() as store:
+        assert tenure.campaign("jobs").lead(body) == 2
+    assert "was stopped: lost" in caplog.text
+
+
+def test_resume_waits_out_a_stall_and_step_down_ends_it() -> None:
+    def body(first: Leadership) -> None:
+        if first.token == 1:
+            hold_the_gil(1.1)
+            second = first.resume()
+            assert second and second.check() and second.token == 1
+            assert (first.reason, first.remaining()) == ("time_short", 0)
+            second.step_down()
+            reasons.extend([second.reason, second.resume()])
+
+    reasons: list[object] = []
+    with Store():
+        tenure.campaign("jobs", ttl=1).lead(body)
+    assert reasons == ["hand_over", None]
+
+
+def test_a_block_holds_the_election_and_a_wait_is_bounded(at: Ports, election: str) -> None:
+    async def wait_for_it() -> int:
+        async with other.aleadership(wait=TIMEOUT) as leadership:
+            return leadership.token
+
+    other = tenure.campaign(election, at=at, id="b", ttl=LONG)
+    with tenure.campaign(election, at=at, id="a", ttl=LONG).leadership() as first:
+        assert first.check() and first.uncontested
+        began = time.monotonic()
+        with pytest.raises(tenure.NotElected), other.leadership(wait=0.3):
+            pass
+        assert not other.try_lead(lambda _: None, wait=0.3)
+        assert time.monotonic() - began >= 0.6
+    assert not first.check()
+    assert asyncio.run(wait_for_it()) > first.token
+
+
+def test_an_awaited_lead_with_a_lambda_does_not_block_the_loop() -> None:
+    async def bill(leadership: Leadership, account: str) -> str:
+        return account
+
+    async def main() -> None:
+        campaign = tenure.campaign("jobs")
+        assert await campaign.lead(lambda leadership: bill(leadership, "a")) == "a"
+        assert campaign.lead(lambda _: "blocking") == "blocking"
+
+    with Store():
+        asyncio.run(main())
+
+
+def test_a_candidate_whose_loop_has_stopped_does_not_keep_the_lead() -> None:
+    loop = asyncio.new_event_loop()
+    with Store(), contextlib.closing(loop):
+        abandoned = tenure.campaign("jobs", id="a", ttl=1, hang=1)
+        with tenure.campaign("jobs", id="b").leadership():
+            task = loop.create_task(abandoned.alead(lambda leadership: leadership.asleep()))
+            loop.run_until_complete(asyncio.sleep(0.3))
+        assert tenure.campaign("jobs", id="c").lead(lambda leadership: leadership.token) == 3
+        abandoned.close(wait=False)
+        loop.run_until_complete(task)
+
+
+def test_a_later_slot_is_logged(
+    node: tenure.LocalNode, election: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    campaign = tenure.campaign(election, at=node)
+    assert [bool(campaign.try_lead(lambda _: None, slot=slot)) for slot in "221"] == [1, 0, 0]
+    assert caplog.text.count("the later slot 2 is already taken") == 1
+
+
+def test_single_attempts_appear_as_jobs(stage: Stage) -> None:
+    address = free_address()
+    listen = free_address()
+    stage.node(f"--http={address}", listen=listen)
+    tenure.campaign("good", at=address).try_lead(lambda _: None, slot="1")
+    with pytest.raises(ZeroDivisionError):
+        tenure.campaign("bad", at=address).try_lead(lambda _: 1 // 0)
+    with tenure.campaign("lock", at=address).leadership(wait=1):
+        pass
+
+    def jobs() -> str | None:
+        command = [os.environ["TENURE_PROGRAM"], "jobs", f"--url=tenure://{listen}"]
+        table = subprocess.run(command, capture_output=True, text=True).stdout
+        return table if "failed" in table and "succeeded" in table else None
+
+    rows = {row.split()[0]: row for row in until("both results", jobs).splitlines() if row}
+    assert "succeeded" in rows["good"] and "failed" in rows["bad"] and "lock" not in rows

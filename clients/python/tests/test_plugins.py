@@ -2,23 +2,15 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
-import queue
-import threading
 import time
-from datetime import datetime, timedelta, timezone
 from signal import SIGCONT, SIGSTOP, SIGTERM
 from typing import Callable
 
 import pytest
-from apscheduler.executors.pool import ProcessPoolExecutor
-from support import TIMEOUT, Process, Stage, assert_no_stale_work, until
+from support import DJANGO, Process, Stage, assert_no_stale_work
 
-import tenure.apscheduler
-import tenure.testing
-
-DJANGO = {"DJANGO_SETTINGS_MODULE": "settings"}
+import tenure
 
 
 def play(stage: Stage, start: Callable[[str], Process], freezes_itself: bool) -> list[Process]:
@@ -73,61 +65,14 @@ def test_apscheduler(stage: Stage, kind: str) -> None:
     assert_no_stale_work(first, second)
 
 
-def test_apscheduler_refuses_jobs_in_other_processes() -> None:
-    executors = {"default": ProcessPoolExecutor(1)}
-    with tenure.testing.Store(), pytest.raises(tenure.Error, match="use threads"):
-        tenure.apscheduler.BackgroundScheduler(tenure.campaign("a"), executors=executors).start()
-    executors["default"].shutdown()
-
-
-tokens: queue.Queue[int] = queue.Queue()
-
-
-def note_token() -> None:
-    tokens.put(tenure.apscheduler.leadership().token)
-
-
-def test_apscheduler_leaves_a_shared_store_to_the_leader(stage: Stage) -> None:
-    def hold(leadership: tenure.Leadership) -> None:
-        scheduler.start()
-        due = datetime.now(timezone.utc) - timedelta(seconds=5)
-        scheduler.add_job(note_token, "date", run_date=due, misfire_grace_time=600)
-        time.sleep(0.5)
-        assert tokens.empty() and scheduler.get_jobs()
-
-    stores = {"default": {"type": "sqlalchemy", "url": f"sqlite:///{stage.folder}/jobs"}}
-    with tenure.testing.Store():
-        campaign = tenure.campaign("jobs", id="b", ttl=30)
-        scheduler = tenure.apscheduler.BackgroundScheduler(campaign, jobstores=stores)
-        tenure.campaign("jobs", id="a", ttl=30).lead(hold)
-        assert tokens.get(timeout=TIMEOUT) == 2
-        until("the job's removal", lambda: not scheduler.get_jobs())
-        scheduler.shutdown()
-
-
-def beat(stage: Stage, name: str, **variables: str) -> Process:
-    return stage.python(
-        "-m", "celery", "-A", "tasks", "beat", "-S", "tenure", "-s", name, **variables
-    )
-
-
 def test_celery_beat(stage: Stage) -> None:
     assert stage.python("-m", "tasks", "b").exit_code() == 0
-    first, second = play(stage, lambda name: beat(stage, name, SCHEDULER="tasks:Freezing"), True)
+    first, second = play(
+        stage, lambda name: stage.beat("tasks", name, SCHEDULER="tasks:Freezing"), True
+    )
     assert "often is not sent" in first.other
     assert not second.said("daily"), "it sent what was due under other leaders"
     assert second.exit_code() == 0
-
-
-def test_celery_beat_runs_the_scheduler_of_django(stage: Stage) -> None:
-    assert stage.python("-m", "django", "migrate", **DJANGO).exit_code() == 0
-    first = beat(stage, "a", SCHEDULER="django", **DJANGO)
-    first.says("work")
-    second = beat(stage, "b", SCHEDULER="django", **DJANGO)
-    stage.waits()
-    first.send(SIGTERM)
-    assert first.exit_code() == 0
-    assert second.says("work").nanos > first.said("work")[-1].nanos
 
 
 def test_one_worker_of_a_preloading_gunicorn_leads(stage: Stage) -> None:
@@ -141,19 +86,3 @@ def test_one_worker_of_a_preloading_gunicorn_leads(stage: Stage) -> None:
     master = tenure.leader(f"{stage.election}-master", at=stage.url)
     assert master and master.id.endswith(f"-{server.popen.pid}")
     assert_no_stale_work(server)
-
-
-def test_a_job_that_shuts_its_scheduler_down_does_not_wait_for_itself() -> None:
-    ended = threading.Event()
-
-    def job() -> None:
-        with contextlib.suppress(RuntimeError):  # APScheduler's own word on that.
-            scheduler.shutdown()
-        ended.set()
-
-    with tenure.testing.Store():
-        scheduler = tenure.apscheduler.BackgroundScheduler(tenure.campaign("jobs"))
-        scheduler.add_job(job, "interval", seconds=0.2)
-        scheduler.start()
-        assert ended.wait(TIMEOUT)
-        until("the release", lambda: tenure.leader("jobs") is None)

@@ -146,7 +146,7 @@ class Campaign:
         """
         if self._needs_task(body, "atry_lead"):
             return self.atry_lead(body, slot=slot, timeout=timeout, wait=wait)
-        return self._lead_in_thread(self._runner(wait, slot, timeout), body)
+        return self._lead_in_thread(self._runner(wait, timeout, slot=slot, is_job=True), body)
 
     async def atry_lead(
         self,
@@ -157,7 +157,7 @@ class Campaign:
         wait: float = 0.0,
     ) -> Attempt[T]:
         """`try_lead` for asyncio."""
-        return await self._lead_in_task(self._runner(wait, slot, timeout), body)
+        return await self._lead_in_task(self._runner(wait, timeout, slot=slot, is_job=True), body)
 
     @contextlib.contextmanager
     def leadership(self, wait: float | None = None) -> Iterator[Leadership]:
@@ -165,18 +165,17 @@ class Campaign:
 
         Raises `NotElected` after `wait` seconds, or if the campaign is closed first.
         """
-        runner = self._runner(wait, timeout=0)
-        with self._running(runner), _block(runner, runner.next()) as leadership:
-            yield leadership
+        runner = self._runner(wait)
+        with self._running(runner):
+            yield _elected(runner, runner.next())
 
     @contextlib.asynccontextmanager
     async def aleadership(self, wait: float | None = None) -> AsyncIterator[Leadership]:
         """`leadership` for asyncio. The block is not cancelled: it must call `check`."""
-        runner = self._runner(wait, timeout=0)
+        runner = self._runner(wait)
         try:
             self._start(runner)
-            with _block(runner, await runner.anext()) as leadership:
-                yield leadership
+            yield _elected(runner, await runner.anext())
         finally:
             await self._finish(runner)
 
@@ -249,14 +248,12 @@ class Campaign:
         log.warning("%s blocks this thread's event loop; use %s()", self.election, async_method)
         return False
 
-    def _runner(
-        self, wait: float | None = None, slot: str | None = None, timeout: float = math.inf
-    ) -> Runner:
+    def _runner(self, wait: float | None = None, timeout: float = 0, **options: Any) -> Runner:
         if wait is None:
             return Runner(self._config, resolve_ports(self._at))
         if not 0 <= wait < math.inf:
             raise ValueError(f"wait is {wait}; give 0 or more seconds")
-        config = dataclasses.replace(self._config, wait_until=clock() + wait, slot=slot)
+        config = dataclasses.replace(self._config, wait_until=clock() + wait, **options)
         return Runner(config, resolve_ports(self._at), timeout)
 
     def _start(self, runner: Runner) -> None:
@@ -350,19 +347,10 @@ def _close_at_exit() -> None:
             log.warning("exiting although the body for %s is still running", config.election)
 
 
-@contextlib.contextmanager
-def _block(runner: Runner, leadership: Leadership | None) -> Iterator[Leadership]:
-    """Treats a `with` block as the only call of a body."""
+def _elected(runner: Runner, leadership: Leadership | None) -> Leadership:
     if leadership is None:
-        raise NotElected(f"not elected in {runner.config.election} in time, or closed before")
-    call = Call(runner, leadership)
-    try:
-        yield leadership
-    except BaseException as error:
-        call.error = error
-        raise
-    finally:
-        call.report()
+        raise NotElected(f"not elected in {runner.config.election}: timed out, or closed")
+    return leadership
 
 
 def _is_async(body: Body) -> bool:

@@ -44,6 +44,8 @@ class Config:
     #: For a single attempt: when it stops waiting for its turn, by `clock`.
     wait_until: float | None = None
     slot: str | None = None
+    #: Whether the attempt is a run of a job, whose result appears in `tenure jobs`.
+    is_job: bool = False
 
     @property
     def single_attempt(self) -> bool:
@@ -92,10 +94,15 @@ class Candidacy:
 
     async def leave(self, result: dict[str, str]) -> None:
         """Releases, once no body runs or will run. If that fails, the lease expires."""
-        self._leaving = True
+
+        def is_settled() -> bool:
+            can_resume = self._resume_key and not self.lost and clock() < self.deadline
+            return self._connected or not (self._put_pending or can_resume)
+
         try:
-            # The response to a pending PUT may carry a grant, which only a DELETE ends early.
-            await self._notifier.wait_async(lambda: not self._put_pending, 1.0)
+            # A pending PUT may bring a grant, and only a port that holds the tenure can release it.
+            await self._notifier.wait_async(is_settled, 1.0)
+            self._leaving = True
             if not self._connected:
                 await cancel_all(self._task)
             if self._port and (self._connected or self._latest_token is not None):
@@ -229,6 +236,8 @@ class Candidacy:
         query.update({name: value for name, value in optional.items() if name in features})
         if "resume" in features and not self._resume_key:
             query["resumable"] = "true"
+        if "result" in features and config.is_job:
+            query["run"] = "true"
         return query, timeout
 
     async def _read_events(self, stream: Stream, first: dict[str, Any], put_sent: float) -> None:

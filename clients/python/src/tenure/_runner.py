@@ -145,7 +145,7 @@ class Runner:
             failure = candidacy.failure
             stranded = candidacy.is_stranded
         finally:
-            await candidacy.leave(self.result if config.single_attempt else {})
+            await candidacy.leave(self.result if config.is_job else {})
         if self.stopped:
             return False
         self._contested |= candidacy.accepted

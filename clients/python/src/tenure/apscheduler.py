@@ -37,6 +37,7 @@ log = logging.getLogger("tenure")
 STORE_POLL_INTERVAL = 0.5
 DRAIN_POLL_INTERVAL = 0.01
 JOB_OPTIONS = ("args", "kwargs", "id", "name", "misfire_grace_time", "coalesce", "max_instances")
+SKIPPING = 'skipping the runs of job "%s" from %s to %s: %s'
 _IMPORTED_AT = time.time()
 _current: contextvars.ContextVar[Leadership] = contextvars.ContextVar("tenure.leadership")
 
@@ -64,9 +65,10 @@ class _Tenure:
         """Whether no other process can lead yet, even if this one has been told to stop."""
         return self.leadership.remaining() > self.leadership.stop_time
 
-    def admits_jobs(self) -> bool:
-        """Also true during a shutdown or hand-over, which drain the queue."""
-        return self.is_exclusive() and self.leadership.reason != "time_short"
+    def admits(self, shared: bool) -> bool:
+        """A shutdown or hand-over drains the jobs in memory, which no successor could run."""
+        reason = self.leadership.reason
+        return reason is None or (reason != "time_short" and not shared and self.is_exclusive())
 
 
 class _Submission:
@@ -97,7 +99,7 @@ class _Submission:
             self.task = asyncio.current_task()
         # Set before the check: whoever sees no running job after a stop knows that none will start.
         self.running = True
-        while self.pending and not self.rejected and self._tenure.admits_jobs():
+        while self.pending and not self.rejected and self._tenure.admits(self.shared):
             try:
                 run_time = self.pending.popleft()
             except IndexError:  # The scheduler has just taken the rest back.
@@ -286,8 +288,10 @@ class _Scheduler(base.BaseScheduler):  # type: ignore[misc]
                 interrupted.shared = False
                 interrupted.saved.set()
             if tenure := self._tenure:
-                tenure.ending = tenure.detached = True
+                tenure.ending = True
                 self._return_runs(tenure)
+                tenure.detached = True
+                self._return_runs(tenure)  # Those that an executor has rejected meanwhile.
 
     def _lookup_executor(self, alias: str) -> _Executor:
         return _Executor(self, super()._lookup_executor(alias))
@@ -295,6 +299,8 @@ class _Scheduler(base.BaseScheduler):  # type: ignore[misc]
     def _track(self, job: Any, run_times: list[datetime]) -> _Submission:
         if self._last_submission:  # APScheduler updates each job before it submits the next.
             self._last_submission.saved.set()
+        if job.next_run_time != run_times[0]:
+            log.warning(SKIPPING, job.name, job.next_run_time, run_times[0], "they are coalesced")
         tenure = self._submitting_under
         self._last_submission = _Submission(self, tenure, job, run_times)
         tenure.submissions.add(self._last_submission)
@@ -422,10 +428,7 @@ class _Scheduler(base.BaseScheduler):  # type: ignore[misc]
                 # With jitter, the previous leader may have drawn an earlier time for the same run.
                 if due.timestamp() - _max_jitter(job.trigger) >= since.timestamp():
                     continue
-                log.warning(
-                    'skipping the runs of job "%s" from %s to %s: this process was not the leader',
-                    *(job.name, min(due, since), max(due, since)),
-                )
+                log.warning(SKIPPING, job.name, *sorted([due, since]), "not the leader then")
                 following = job.trigger.get_next_fire_time(None, since)
                 if following and following.timestamp() >= since.timestamp():
                     job.modify(next_run_time=following)

@@ -26,6 +26,7 @@ __all__ = ["Scheduler"]
 log = logging.getLogger("tenure")
 # Between ticks, beat checks whether it should stop and records that it is alive.
 MAX_TICK_INTERVAL = 1.0
+SKIPPING = "skipping the runs of %s from %s to %s: %s"
 
 
 class _Abort(BaseException):
@@ -49,6 +50,12 @@ class _Guard(beat.Scheduler):  # type: ignore[misc]
     def reserve(self, entry: Any) -> Any:
         if not self.leadership.check():
             raise _Abort
+        is_periodic = type(entry.schedule) in (schedules.schedule, schedules.crontab)
+        if is_periodic and entry.last_run_at:
+            late = -entry.schedule.remaining_estimate(entry.last_run_at).total_seconds()
+            if late >= getattr(entry.schedule, "seconds", 60):
+                since = maybe_make_aware(entry.last_run_at)
+                log.warning(SKIPPING, entry.name, since, entry.default_now(), "sending one, late")
         self.unsent = True
         reserved = super().reserve(entry)
         if not self.shared and _interval(entry):
@@ -213,10 +220,8 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
             entry.last_run_at = _last_tick(entry, since)
             now = _now(entry)
             if entry.is_due()[0]:
-                log.warning(
-                    "skipping the runs of %s from %s to %s: this beat was not the leader",
-                    *(entry.name, entry.last_run_at, datetime.fromtimestamp(now, timezone.utc)),
-                )
+                until = datetime.fromtimestamp(now, timezone.utc)
+                log.warning(SKIPPING, entry.name, entry.last_run_at, until, "not the leader then")
             entry.last_run_at = _last_tick(entry, now)
 
     def _close_inner(self) -> None:
