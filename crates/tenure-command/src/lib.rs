@@ -5,7 +5,9 @@
 
 pub mod args;
 pub mod ask;
+pub mod check;
 pub mod cluster;
+pub mod command_line;
 pub mod dirs;
 pub mod error;
 pub mod given;

@@ -22,6 +22,8 @@ use tenure_core::{
 
 /// From the soft stop to the hard kill when nobody chooses.
 const STOP: Duration = Duration::from_millis(1500);
+/// From the stop signal to the kill in an orderly stop. Docker kills a container after 10 s.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(8);
 /// When a store that was silent speaks again, a renewal comes through after so long at most. Nodes connect anew, and
 /// elect a quorum leader first.
 const RECOVERY: Duration = Duration::from_millis(450);
@@ -40,8 +42,12 @@ pub(crate) struct Time {
     /// need it]
     #[arg(long, env = "TENURE_TTL", value_name = "DUR[..DUR]", value_parser = args::lease)]
     pub(crate) ttl: Option<TtlRange>,
-    /// How long the command gets to stop before tenure kills it [default: 1500ms; less when a short
-    /// lease runs out, see --dry-run]
+    /// How long the command gets to stop after a signal, a hand-over or --time-limit, while the
+    /// lease is renewed [default: 8s, or --stop-timeout if that is given]
+    #[arg(long, value_name = "DUR", value_parser = args::duration)]
+    pub(crate) drain_timeout: Option<Duration>,
+    /// How long the command gets to stop when renewals or its check fail; the lease must cover this
+    /// [default: 1500ms; less when a short lease runs out, see --dry-run]
     #[arg(long, value_name = "DUR", value_parser = args::duration)]
     pub(crate) stop_timeout: Option<Duration>,
     /// Kill the command this long before the lease runs out
@@ -107,9 +113,14 @@ impl Defaults {
         Self { recovery, ..self }
     }
 
-    /// These defaults, where no lease should be shorter than `shortest`.
-    pub(crate) fn at_least(self, shortest: Ttl) -> Self {
-        Self { ttl: self.ttl.max(shortest), longest: self.longest.max(shortest.get()), ..self }
+    /// These defaults on Kubernetes, where the lease is longer and an API server restarts in 5 s.
+    pub(crate) fn on_kubernetes(self) -> Self {
+        Self {
+            ttl: self.ttl.max(Ttl::ON_KUBERNETES),
+            longest: self.longest.max(Ttl::ON_KUBERNETES.get()),
+            silence: self.silence.max(Duration::from_secs(5)),
+            ..self
+        }
     }
 
     /// These defaults, where no lease may be longer than `longest`.
@@ -136,7 +147,9 @@ pub(crate) struct Budget {
     pub(crate) ttl: Ttl,
     /// Bound on clock rates.
     pub(crate) drift: Drift,
-    /// From the soft stop to the hard kill.
+    /// From the soft stop to the hard kill in an orderly stop, if renewals succeed.
+    pub(crate) drain_timeout: Duration,
+    /// From the soft stop to the hard kill after a failure.
     pub(crate) stop_timeout: Duration,
     /// From the soft stop to the hard kill when renewals stay away, and the lease runs out.
     pub(crate) stop_at_risk: Duration,
@@ -154,7 +167,35 @@ impl Budget {
         suits: impl Fn(&Self) -> bool,
     ) -> Outcome<(TtlRange, Self)> {
         let lease = time.ttl.unwrap_or_else(|| usual.lease(time, suits).into());
-        Ok((lease, Self::of(lease.shortest(), time, usual).checked()?))
+        let budget = Self::of(lease.shortest(), time, usual);
+        let checked = budget.checked().map_err(|failure| match budget.advice(time, usual) {
+            Some(advice) => Failure { next: format!("{}; {advice}", failure.next), ..failure },
+            None => failure,
+        });
+        Ok((lease, checked?))
+    }
+
+    /// A warning if `--stop-timeout` takes so much of the default lease that a short outage of the
+    /// store stops the command.
+    pub(crate) fn warning(&self, time: &Time, usual: &Defaults) -> Option<String> {
+        let advice = self.advice(time, usual).filter(|_| time.ttl.is_none())?;
+        Some(format!(
+            "with --stop-timeout {:?}, the command is stopped if the store is silent for more than \
+             {:?}; {advice}",
+            self.stop_timeout,
+            whole_millis(self.outlasts())
+        ))
+    }
+
+    fn advice(&self, time: &Time, usual: &Defaults) -> Option<String> {
+        let stop_timeout = time.stop_timeout.filter(|_| self.outlasts() < usual.silence)?;
+        let ttl = smallest(|ttl| Self { ttl, ..*self }.outlasts() >= usual.silence)?;
+        Some(format!(
+            "to outlast {:?} without the store, give --ttl {:?}, or --drain-timeout {stop_timeout:?} \
+             instead, which needs no longer lease",
+            usual.silence,
+            ttl.get()
+        ))
     }
 
     /// The time for each step in a lease of this length. Unless somebody chose how long the command
@@ -164,7 +205,9 @@ impl Budget {
         let (drift, kill_margin, recovery) = (time.drift, time.kill_margin, usual.recovery);
         let stop_timeout = time.stop_timeout.unwrap_or(STOP);
         let stop_at_risk = stop_timeout;
-        let whole = Self { ttl, drift, stop_timeout, stop_at_risk, kill_margin, recovery };
+        let drain_timeout = time.drain_timeout.or(time.stop_timeout).unwrap_or(DRAIN_TIMEOUT);
+        let whole =
+            Self { ttl, drift, drain_timeout, stop_timeout, stop_at_risk, kill_margin, recovery };
         match (time.stop_timeout, time.ttl) {
             (Some(_), _) => whole,
             (None, None) => Self { stop_at_risk: usual.stop_at_risk, ..whole },
@@ -303,6 +346,7 @@ mod tests {
         Budget {
             ttl: Ttl::try_from(ttl).unwrap(),
             drift: Drift::default(),
+            drain_timeout: Duration::from_millis(stop),
             stop_timeout: Duration::from_millis(stop),
             stop_at_risk: Duration::from_millis(stop),
             kill_margin: Duration::from_millis(margin),
@@ -364,6 +408,35 @@ mod tests {
             assert!(refused.contains(next), "{words:?}: {refused}");
         }
         assert_eq!(chosen("--ttl 569ms", service, |_| true), Ok([569, 569, 392]));
+    }
+
+    #[test]
+    fn drain_timeout_does_not_depend_on_the_lease() {
+        for (words, seconds) in [
+            ("", 8),
+            ("--ttl 1s", 8),
+            ("--stop-timeout 2s", 2),
+            ("--drain-timeout 1h", 3600),
+            ("--drain-timeout 30s --stop-timeout 2s", 30),
+        ] {
+            let Line { time } =
+                Line::parse_from(["run"].into_iter().chain(words.split_whitespace()));
+            let (_, budget) = Budget::choose(&time, &Defaults::SERVICE, |_| true).unwrap();
+            assert_eq!(budget.drain_timeout, Duration::from_secs(seconds), "{words:?}");
+            assert_eq!(budget.warning(&time, &Defaults::SERVICE), None, "{words:?}");
+        }
+    }
+
+    #[test]
+    fn stop_timeout_that_takes_most_of_the_default_lease_gets_a_warning() {
+        let usual = Defaults::SERVICE.on_kubernetes();
+        let Line { time } = Line::parse_from(["run", "--stop-timeout", "10s"]);
+        let (_, budget) = Budget::choose(&time, &usual, |_| true).unwrap();
+        let warning = budget.warning(&time, &usual).unwrap();
+        assert!(
+            warning.contains("--ttl 18.") && warning.contains("--drain-timeout 10s"),
+            "{warning}"
+        );
     }
 
     #[test]

@@ -10,7 +10,10 @@ use std::{
     process::Stdio,
 };
 
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::{
+    io::Errno,
+    process::{Pid, Signal, kill_process_group, test_kill_process},
+};
 use tenure_command::process::{number_of, pid_of};
 use tenure_core::{CandidateId, Moment};
 
@@ -53,6 +56,16 @@ impl Kind {
             Self::Check | Self::ReadyCheck => "check",
         }
     }
+}
+
+/// The result of a hard kill.
+#[derive(Debug)]
+pub(crate) enum Killed {
+    /// Nothing was alive.
+    Nothing,
+    Processes,
+    /// The kernel does not permit signals to these processes.
+    Denied(Vec<String>),
 }
 
 /// Something that runs.
@@ -310,16 +323,31 @@ impl Children {
         left
     }
 
+    /// If the command may not be signalled: the processes for which that is so.
+    pub(crate) fn protected(&self) -> Option<Vec<String>> {
+        let command = pid_of(self.command()?)?;
+        (test_kill_process(command) == Err(Errno::PERM))
+            .then(|| tree::protected(std::process::id()))
+    }
+
     /// Kills everything that was started.
-    pub(crate) fn hard_kill(&self) {
-        if let Some(group) = &self.cgroup {
-            let _ = cgroup::kill(group);
-        }
+    pub(crate) fn hard_kill(&self) -> Killed {
+        let by_cgroup = self.cgroup.as_ref().is_some_and(|group| cgroup::kill(group).is_ok());
         for pid in self.running.keys() {
             signal_group(*pid, Signal::KILL);
         }
-        // A process that is not found now may be found in the next round.
-        let _ = tree::kill_all(std::process::id(), &[]);
+        let own = std::process::id();
+        let found = tree::signal_all(own, &[], Signal::KILL).is_ok_and(|count| count > 0);
+        // A process that forks meanwhile is found in the next round.
+        let survives = found && !tree::kill_all(own, &[]).unwrap_or(true);
+        let protected = if survives && !by_cgroup { tree::protected(own) } else { Vec::new() };
+        if !protected.is_empty() {
+            Killed::Denied(protected)
+        } else if found || !self.running.is_empty() {
+            Killed::Processes
+        } else {
+            Killed::Nothing
+        }
     }
 
     /// The terminal goes back to the process that the user started, from the command or a group

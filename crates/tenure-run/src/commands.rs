@@ -11,9 +11,10 @@ use crate::{
 
 /// Exit codes of `tenure run`: of the family of timeout(1), so that they differ from those of
 /// most commands.
-pub const EXITS: [(&str, &str); 12] = [
+pub const EXITS: [(&str, &str); 13] = [
     ("any", "the command's own"),
     ("0", "also with --once-per or --at-most-every: an earlier run did the job, so nothing ran"),
+    ("118", "the command ran for longer than --time-limit, and tenure stopped it"),
     (
         "119",
         "nothing ran: this slot of --once-per failed earlier, or a later slot came first; see --again",
@@ -47,6 +48,8 @@ pub const EXITS: [(&str, &str); 12] = [
         ("tenure run cron --no-wait -E 0 -- ./rotate", "fine if another host does it"),
         ("tenure run rotate --once-per 1h -u tenure://10.0.0.1:7400,10.0.0.2:7400,10.0.0.3:7400 -- ./rotate",
          "from cron, on every host"),
+        ("tenure run report --once-per 1d --time-limit 2h --attempts 3 --expect-every 26h -- ./report",
+         "with retries and an alert"),
         ("tenure run digest --at-most-every 1h -- ./digest", "not again so soon, on this machine"),
         ("tenure run api --forever --listen 127.0.0.1:4040 -- ./serve", "for a service manager"),
         ("tenure run pool --slots 3 -- ./worker", "three at once, each with a number of its own"),

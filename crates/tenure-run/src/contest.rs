@@ -3,6 +3,7 @@
 
 mod lease;
 mod pause;
+mod reports;
 mod side;
 mod words;
 
@@ -27,14 +28,23 @@ use crate::{connection, preempt::AbortOnDrop, settings::Settings, slate::Slate, 
 use side::Side;
 
 pub(crate) use lease::Lease;
+pub(crate) use reports::ServiceUpdates;
 pub(crate) use words::{Bell, News, Order, Orders, Voice};
+
+/// What the supervisor and the store's thread both see.
+pub(crate) struct Shared {
+    pub(crate) lease: Lease,
+    pub(crate) leads: Leads,
+    pub(crate) updates: ServiceUpdates,
+}
 
 /// Connects, then does what it is told until nobody gives orders any more. The slate says in which
 /// tenure this instance took its slot, if it did.
 pub(crate) async fn serve(
     settings: Settings,
     candidate: CandidateId,
-    (lease, web): (Lease, Bound),
+    Shared { lease, leads, updates }: Shared,
+    web: Bound,
     voice: Voice,
     slate: Slate,
     mut orders: UnboundedReceiver<Order>,
@@ -44,7 +54,7 @@ pub(crate) async fn serve(
     let how = realtime::elector(how, settings.realtime).time_to_stop(budget.time_to_stop());
     // The command and its children may outlive the process that holds the lease by a moment.
     let how = how.drift(budget.drift).timeout(settings.patience).local_proof(false);
-    let (leads, mut web) = (Leads::default(), Some(web));
+    let mut web = Some(web);
     // Also while it connects: meanwhile nobody is known to lead.
     if let Err(failure) = show(&settings, &candidate, &mut web, &leads, None) {
         return refuse(failure, &voice, &mut orders).await;
@@ -92,12 +102,13 @@ pub(crate) async fn serve(
         taken: None,
         yielded: None,
         slate,
+        updates,
     };
     while let Some(order) = orders.recv().await {
         match order {
             Order::Contend => side.contend(&mut orders).await,
             Order::Release { .. } => side.leave().await,
-            Order::Done => {}
+            Order::Finished(_) => {}
         }
     }
     watching.abort();

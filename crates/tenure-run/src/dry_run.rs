@@ -31,6 +31,7 @@ pub(super) fn of(settings: &Settings, as_json: bool) -> String {
             "store": settings.store.describe(),
             "store_silent_ms": millis(budget.outlasts()),
             "host_lost_ms": millis(elsewhere),
+            "drain_ms": millis(budget.drain_timeout),
             "ttl_ms": millis(ttl),
             "longest_ttl_ms": millis(longest),
             "renew_ms": millis(renew),
@@ -56,6 +57,11 @@ pub(super) fn of(settings: &Settings, as_json: bool) -> String {
             "the command goes on, whenever that begins",
         ),
         line("a lost host is replaced within", elsewhere, settings.store.is_late().unwrap_or("")),
+        line(
+            "an orderly stop may take",
+            budget.drain_timeout,
+            "--drain-timeout, while renewals succeed",
+        ),
         String::from("counted from the sending of the last renewal that was acknowledged:"),
         match settings.lease.is_fixed() {
             true => String::new(),
@@ -93,5 +99,5 @@ fn before_the_kill(budget: &Budget) -> String {
     if stop_at_risk == stop_timeout {
         return String::from("--stop-timeout before the kill");
     }
-    format!("{stop_at_risk:?} before the kill; it has {stop_timeout:?} while the lease is renewed")
+    format!("{stop_at_risk:?} before the kill; it has {stop_timeout:?} after a failed check")
 }

@@ -1,9 +1,10 @@
-//! Hears ctrl-C beside a command that ignores it.
+//! Listens for Ctrl-C while the command has the terminal.
 //!
-//! The terminal is the command's, and its driver tells nobody else of a key press. A user who
-//! presses ctrl-C twice wants an end, and a command that ignores SIGINT gives none. So on a
-//! terminal one process of ours is in the command's group. What a command that hears SIGINT makes
-//! of it is its own business: for a shell, say, it is no wish to end.
+//! The terminal driver signals only the foreground process group, which is the command's. So a
+//! helper process joins that group, and reports through its exit code:
+//! - If the command would be restarted, each Ctrl-C is a request to stop the instance.
+//! - Otherwise Ctrl-C is the command's business: a shell, say, carries on. Only if the command
+//!   ignores SIGINT does a second Ctrl-C kill it.
 
 use std::{
     ffi::OsString,
@@ -23,81 +24,102 @@ use tenure_command::{
     process::{self, pid_of},
 };
 
-use crate::signals::{self, Signals};
+use crate::{
+    link::Message,
+    machine::End,
+    signals::{self, Signals},
+};
 
-/// First argument of such a process.
+/// First argument of the helper process.
 pub(crate) const WORD: &str = "__ear";
-/// The ear's exit code when the user wants an end.
-const TWICE: u8 = 1;
-/// Longest time between two key presses that mean one wish.
-const TOGETHER: Duration = Duration::from_secs(5);
+/// Exit codes of the helper.
+const NOT_PRESSED: u8 = 0;
+const PRESSED_TWICE: u8 = 1;
+const PRESSED: u8 = 3;
+/// Maximum time between two key presses that count as one double press.
+const DOUBLE_PRESS: Duration = Duration::from_secs(5);
 
-/// The ear, the process that listens for ctrl-C, as the front sees it.
+/// The helper process, as its parent sees it.
 #[derive(Debug)]
-pub(crate) struct Ear(Child);
+pub(crate) struct Ear {
+    process: Child,
+    command: u32,
+}
 
 impl Ear {
-    /// Listens in the group of this command, for as long as that lives.
-    pub(crate) fn start(command: u32, output: Output) -> io::Result<Self> {
+    /// Listens in the process group of this command, for as long as the command lives.
+    pub(crate) fn start(command: u32, reports_each: bool, output: Output) -> io::Result<Self> {
         let group = i32::try_from(command).map_err(io::Error::other)?;
         let mut ear = Command::new("/proc/self/exe");
         ear.arg0("tenure").arg(WORD).arg(command.to_string()).arg(std::process::id().to_string());
         ear.arg(if output.quiet || output.json { "quiet" } else { "-" });
+        ear.arg(if reports_each { "each" } else { "-" });
         ear.current_dir("/").process_group(group).stdin(Stdio::null()).stdout(Stdio::null());
-        Ok(Self(ear.spawn()?))
+        Ok(Self { process: ear.spawn()?, command })
     }
 
     pub(crate) fn pid(&self) -> u32 {
-        self.0.id()
+        self.process.id()
     }
 
-    /// Whether this exit code of the ear says that the user wants an end.
-    pub(crate) fn heard(code: u8) -> bool {
-        code == TWICE
+    /// The helper has exited. Returns the message for the supervisor, if there is one, and a new
+    /// helper for the next key press.
+    pub(crate) fn exited(self, end: End, output: Output) -> Option<(Message, Option<Self>)> {
+        match end {
+            End::Code(PRESSED_TWICE) => Some((Message::Hurry, None)),
+            End::Code(PRESSED) => {
+                let next = Self::start(self.command, true, Output { quiet: true, ..output });
+                Some((Message::Interrupted, next.ok()))
+            }
+            _ => None,
+        }
     }
 
     pub(crate) fn dismiss(mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = self.process.kill();
+        let _ = self.process.wait();
     }
 }
 
-/// The whole life of such a process.
-pub(crate) fn main(mut words: impl Iterator<Item = OsString>) -> ExitCode {
-    let mut number = || words.next()?.to_str()?.parse().ok();
+/// The entry point of the helper process.
+pub(crate) fn main(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    let mut number = || arguments.next()?.to_str()?.parse().ok();
     let (Some(command), Some(front)) = (number(), number()) else { return Exit::Usage.into() };
-    let quiet = words.next().is_some_and(|word| word == "quiet");
+    let quiet = arguments.next().is_some_and(|argument| argument == "quiet");
+    let reports_each = arguments.next().is_some_and(|argument| argument == "each");
     let output = Output { json: false, quiet, color: Color::Never };
-    // Where it cannot listen, ctrl-\ and a signal to the wrapper remain.
-    match is_pressed_twice(command, front, output) {
-        Ok(true) => TWICE.into(),
-        _ => Exit::Yes.into(),
-    }
+    // If listening fails, Ctrl-\ and signals to the wrapper still work.
+    listen(command, front, reports_each, output).unwrap_or(NOT_PRESSED).into()
 }
 
-/// Listens until the command has ended, or somebody wants it to.
-fn is_pressed_twice(command: u32, front: u32, output: Output) -> io::Result<bool> {
+fn listen(command: u32, front: u32, reports_each: bool, output: Output) -> io::Result<u8> {
     let signals = Signals::take()?;
     process::end_with(front, Signal::KILL)?;
     let pid = pid_of(command).ok_or(io::ErrorKind::NotFound)?;
-    let end = pidfd_open(pid, PidfdFlags::empty())?;
-    let mut last: Option<Instant> = None;
+    let exit = pidfd_open(pid, PidfdFlags::empty())?;
+    let mut last_press: Option<Instant> = None;
     loop {
-        let mut sources = [PollFd::new(&signals, PollFlags::IN), PollFd::new(&end, PollFlags::IN)];
-        // An interruption is as good as an event.
+        let mut sources = [PollFd::new(&signals, PollFlags::IN), PollFd::new(&exit, PollFlags::IN)];
+        // After EINTR, everything is checked anyway.
         let _ = poll(&mut sources, None);
-        if sources[1].revents().contains(PollFlags::IN) {
-            return Ok(false);
-        }
+        // Signals first: the key press may be what made the command exit.
         while let Some((signal, by_key)) = signals.next() {
-            if signal != signals::INTERRUPT || !by_key || !signals::ignores_interrupt(command) {
+            if signal != signals::INTERRUPT || !by_key {
                 continue;
             }
-            if last.is_some_and(|last| last.elapsed() < TOGETHER) {
-                return Ok(true);
+            if signals::ignores_interrupt(command) {
+                if last_press.is_some_and(|last| last.elapsed() < DOUBLE_PRESS) {
+                    return Ok(PRESSED_TWICE);
+                }
+                last_press = Some(Instant::now());
+                output.talk("tenure: the command ignores ctrl-C; once more kills it");
             }
-            last = Some(Instant::now());
-            output.talk("tenure: the command ignores ctrl-C; once more kills it");
+            if reports_each {
+                return Ok(PRESSED);
+            }
+        }
+        if sources[1].revents().contains(PollFlags::IN) {
+            return Ok(NOT_PRESSED);
         }
     }
 }

@@ -41,6 +41,9 @@ pub(crate) struct Occasion {
     pub(crate) leader: Option<CandidateId>,
     pub(crate) previous: Option<CandidateId>,
     pub(crate) reason: Option<&'static str>,
+    pub(crate) attempt: Option<u16>,
+    /// The exit code of the command, for the hooks after it.
+    pub(crate) exit_code: Option<u8>,
 }
 
 impl Occasion {
@@ -85,7 +88,9 @@ pub(crate) fn prepare(
     }
     if let Some(work) = &settings.work {
         command.env("TENURE_SLOT", work.shown.as_str());
+        command.envs(occasion.attempt.map(|attempt| ("TENURE_ATTEMPT", attempt.to_string())));
     }
+    command.envs(occasion.exit_code.map(|code| ("TENURE_EXIT_CODE", code.to_string())));
     if let Some((partition, count)) = settings.partition {
         command.env("TENURE_PARTITION", partition.to_string());
         command.env("TENURE_PARTITIONS", count.to_string());

@@ -51,7 +51,7 @@ use crate::{
     notify::Manager,
     predecessor,
     settings::Settings,
-    signals::{CHILD, Signals, TERMINAL_STOP},
+    signals::{CHILD, INTERRUPT, Signals, TERMINAL_STOP},
     slate::Slate,
     tree::{self, Change},
 };
@@ -117,6 +117,8 @@ struct Front {
     again: Duration,
     manager: Manager,
     terminal: bool,
+    /// The command would be restarted after Ctrl-C, so Ctrl-C stops this instance, too.
+    stops_at_ctrl_c: bool,
     output: Output,
 }
 
@@ -145,6 +147,7 @@ pub(crate) fn run(manager: Manager, settings: &Settings, output: Output) -> Outc
         again: AGAIN,
         manager,
         terminal,
+        stops_at_ctrl_c: settings.may_restart(),
         output,
     };
     let code = front.watch();
@@ -307,13 +310,14 @@ impl Front {
                 if let Some(former) = crew.ear.take() {
                     former.dismiss();
                 }
-                crew.ear = Ear::start(command, self.output).ok();
+                crew.ear = Ear::start(command, self.stops_at_ctrl_c, self.output).ok();
             }
             Message::Alive
             | Message::Hello { .. }
             | Message::Slate
             | Message::Backstop
             | Message::Signal { .. }
+            | Message::Interrupted
             | Message::Hurry
             | Message::Ask => {}
         }
@@ -357,6 +361,13 @@ impl Front {
             // A front that was stopped itself comes too late, and must not say otherwise.
             guard.late = now >= self.budget.deadline_of_guard(guard.until);
             let _ = tree::kill_all(std::process::id(), &spared);
+            let protected = tree::protected(std::process::id());
+            if !protected.is_empty() {
+                let protected = protected.join(", ");
+                return self.output.talk(&format!(
+                    "tenure: the lease is ending, and tenure is not permitted to kill {protected}"
+                ));
+            }
             self.output.talk(if guard.late {
                 "tenure: the supervisor did not act in time (is it stopped?), nor did this process: \
                  killed what was left of the command only after its lease was over"
@@ -381,9 +392,12 @@ impl Front {
                 Change::Ended(pid, end)
                     if self.crew.ear.as_ref().is_some_and(|it| it.pid() == pid) =>
                 {
-                    self.crew.ear = None;
-                    if matches!(end, End::Code(code) if Ear::heard(code)) {
-                        let _ = self.crew.link.say(&Message::Hurry, None);
+                    if let Some((message, next)) =
+                        self.crew.ear.take().and_then(|ear| ear.exited(end, self.output))
+                    {
+                        self.crew.ear = next;
+                        self.asked = self.asked.or(Some(INTERRUPT));
+                        let _ = self.crew.link.say(&message, None);
                     }
                 }
                 Change::Ended(..) | Change::Stopped(..) => {}

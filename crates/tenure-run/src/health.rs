@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tenure_core::Moment;
 
-use crate::{children::Kind, machine::Phase, settings::Settings};
+use crate::{children::Kind, machine::Phase, options::Options, settings::Settings};
 
 /// What people are told of an instance that may not contend yet.
 pub(crate) const NOT_READY: &str = "--ready-check fails; tenure keeps trying";
@@ -34,11 +34,19 @@ pub(crate) struct Health {
     running: bool,
     /// This instance waits until the leader's address could be reached on this host.
     pub(crate) lacks_link: bool,
+    /// The election is known to have no leader.
+    pub(crate) is_vacant: bool,
+    /// A check may probe the command itself, and then cannot succeed while that is stopped. So if
+    /// nobody leads, a service contends again this long after its check last failed as the leader.
+    retry_delay: Option<Duration>,
+    failed_at: Moment,
 }
 
 impl Health {
     pub(crate) fn new(settings: &Settings) -> Self {
         let health = &settings.options.health;
+        let Options { after, command, child, .. } = &settings.options;
+        let has_command = !command.is_empty() || child.shell.is_some();
         Self {
             checks_leader: settings.hooks.check.is_some(),
             checks_candidate: settings.hooks.ready_check.is_some(),
@@ -49,6 +57,9 @@ impl Health {
             next: Moment::default(),
             running: false,
             lacks_link: false,
+            is_vacant: false,
+            retry_delay: (after.forever && has_command).then_some(after.backoff.1),
+            failed_at: Moment::default(),
         }
     }
 
@@ -85,7 +96,13 @@ impl Health {
     }
 
     /// A check has ended in this phase.
-    pub(crate) fn checked(&mut self, kind: Kind, phase: Phase, ok: bool) -> Option<Finding> {
+    pub(crate) fn checked(
+        &mut self,
+        kind: Kind,
+        phase: Phase,
+        ok: bool,
+        now: Moment,
+    ) -> Option<Finding> {
         if matches!(phase, Phase::Stopping { .. } | Phase::Demoting { .. }) {
             // The check was asked to stop, too, and says nothing about this instance.
             self.cut_short();
@@ -96,6 +113,11 @@ impl Health {
             let is_news = self.saw_whether_ready(ok);
             return if ok { Some(Finding::Ready) } else { is_news.then_some(Finding::NotReady) };
         }
+        if phase != Phase::Preparing {
+            self.failed_at = now;
+        }
+        let is_due = self.retry_delay.is_some_and(|delay| now >= self.failed_at + delay);
+        let ok = ok || (phase == Phase::Preparing && self.is_vacant && is_due);
         let failures = self.ended(ok);
         match phase {
             // An instance that is well again may have to be ready, too.
@@ -151,7 +173,25 @@ mod tests {
             next,
             running: false,
             lacks_link: false,
+            is_vacant: false,
+            retry_delay: Some(Duration::from_millis(100)),
+            failed_at: at(0),
         }
+    }
+
+    #[test]
+    fn service_whose_check_keeps_failing_retries_only_while_nobody_leads() {
+        let mut health = health(false);
+        for _ in 0..2 {
+            health.checked(Kind::Check, Phase::Running, false, at(50));
+        }
+        let mut check = |is_vacant, millis| {
+            health.is_vacant = is_vacant;
+            health.checked(Kind::Check, Phase::Preparing, false, at(millis))
+        };
+        assert_eq!(check(true, 149), None);
+        assert_eq!(check(false, 150), None);
+        assert_eq!(check(true, 150), Some(Finding::Ready));
     }
 
     #[test]

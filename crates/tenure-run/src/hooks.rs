@@ -6,12 +6,16 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use tenure_command::error::{Exit, Failure, Outcome};
+use tenure_command::{
+    check::Check,
+    command_line::CommandLine,
+    error::{Exit, Failure, Outcome},
+};
 
 use crate::{
     launch::not_started,
     options::Options,
-    parse::CommandLine,
+    probe,
     program::{find_program, interpreter, search_path},
 };
 
@@ -44,14 +48,22 @@ pub(super) fn find(options: &Options) -> Outcome<Hooks> {
     let (hooks, health) = (options.hooks.clone(), options.health.clone());
     let path = search_path(&options.child);
     let hook = |flag, words| hook(flag, words, path.as_deref());
+    let check = |flag, check| match check {
+        Some(Check::Command(words)) => hook(flag, Some(words)),
+        Some(Check::Probe(uri)) => Ok(Some(Hook {
+            file: PathBuf::from("/proc/self/exe"),
+            arguments: vec![probe::SUBCOMMAND.to_owned(), uri.to_string()],
+        })),
+        None => Ok(None),
+    };
     Ok(Hooks {
         promote: hook("--on-promote", hooks.on_promote)?,
         demote: hook("--on-demote", hooks.on_demote)?,
         standby: hook("--on-standby", hooks.on_standby)?,
         change: hook("--on-change", hooks.on_change)?,
         loss: hook("--on-loss", hooks.on_loss)?,
-        check: hook("--check", health.check)?,
-        ready_check: hook("--ready-check", health.ready_check)?,
+        check: check("--check", health.check)?,
+        ready_check: check("--ready-check", health.ready_check)?,
     })
 }
 

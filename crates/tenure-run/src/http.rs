@@ -13,7 +13,10 @@ use tenure_command::{
     http::{JSON, Listening, Page},
     output::time,
 };
-use tenure_core::{CandidateId, ElectionName, Token};
+use tenure_core::{
+    CandidateId, ElectionName, Token,
+    work::{ExitStatus, ServiceStatus},
+};
 use tenure_quorum::{clock, transport::is_answered};
 use tokio::net::{TcpListener, UnixListener};
 
@@ -26,6 +29,10 @@ pub(crate) struct Status {
     pub(crate) id: CandidateId,
     lease: Lease,
     pub(crate) child: Option<u32>,
+    /// The command is running, or has exited under `--on-exit hold`.
+    pub(crate) is_serving: bool,
+    /// The state of the work in the current tenure or the last one.
+    pub(crate) service: Option<ServiceStatus>,
     pub(crate) contends: bool,
     pub(crate) connected: bool,
     /// Why the quorum lacks the vote of this process.
@@ -50,9 +57,18 @@ impl SharedStatus {
 
 impl Status {
     fn new(election: ElectionName, id: CandidateId, lease: Lease) -> Self {
-        let (child, leader) = (None, None);
-        let (contends, connected, no_vote) = (false, false, None);
-        Self { election, id, lease, child, contends, connected, no_vote, leader }
+        Self {
+            election,
+            id,
+            lease,
+            child: None,
+            is_serving: false,
+            service: None,
+            contends: false,
+            connected: false,
+            no_vote: None,
+            leader: None,
+        }
     }
 
     fn answer(&self, path: &str) -> (StatusCode, Value) {
@@ -63,6 +79,14 @@ impl Status {
         let left = self.lease.deadline().map(|at| at.since(clock::moment()));
         let word = if leads { "leader" } else { "standby" };
         let yes = |yes| if yes { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+        let work = self.service.as_ref().map(|service| {
+            let state = service.state.as_str();
+            json!({
+                "state": (token == Some(service.token)).then_some(state),
+                "restarts": service.restarts,
+                "last_exit_code": service.last_exit.map(ExitStatus::code),
+            })
+        });
         let own = json!({
             "id": self.id,
             "election": self.election,
@@ -71,12 +95,13 @@ impl Status {
             "remaining_ms": left.map(time::millis),
             "ttl_ms": self.lease.ttl().map(time::millis),
             "child": self.child,
+            "work": work,
             "connected": self.connected,
             "no_vote": self.no_vote,
             "leader": self.leader.as_ref().map(|(id, token)| json!({ "id": id, "token": token })),
         });
         match path {
-            "/leader" => (yes(leads), own),
+            "/leader" => (yes(leads && self.is_serving), own),
             "/standby" => (yes(waits), own),
             "/livez" => (StatusCode::OK, json!({ "alive": true })),
             "/readyz" => (yes(self.connected && (leads || waits)), own),

@@ -9,14 +9,16 @@
 //! and the guard remain.
 
 use std::{
-    ffi::OsString,
+    ffi::{CString, OsString},
     fs::{self, File},
-    io::{self, Write},
-    os::unix::process::CommandExt,
+    io::{self, Read, Write},
+    os::unix::{ffi::OsStrExt, process::CommandExt},
     path::{Path, PathBuf},
     process::{Command, ExitCode},
+    sync::Arc,
 };
 
+use nix::errno::Errno;
 use rustix::process::{Signal, getpgrp};
 use tenure_command::{
     error::{Exit, Failure},
@@ -120,7 +122,8 @@ pub(crate) fn main(mut words: impl Iterator<Item = OsString>) -> ExitCode {
     let (code, failure) = match launch.prepare() {
         Err(failure) => (FAILED, failure),
         Ok(()) => {
-            let error = Command::new(&program).arg0(arg0).args(words).exec();
+            let error =
+                exec(Path::new(&program), &[arg0].into_iter().chain(words).collect::<Vec<_>>());
             (code_of(&error), not_started(Path::new(&program), &error))
         }
     };
@@ -128,6 +131,36 @@ pub(crate) fn main(mut words: impl Iterator<Item = OsString>) -> ExitCode {
     let _ = told.map(|mut told| told.write_all(b"!"));
     output.failure(&failure);
     code.into()
+}
+
+/// Replaces this process. execvp(3) passes every file of an unknown format to the shell, even a
+/// program for another processor; here that is done only for a script without a `#!` line.
+fn exec(program: &Path, argv: &[OsString]) -> io::Error {
+    let execv = || -> io::Result<Errno> {
+        // Rust ignores SIGPIPE, and exec keeps that. A handled signal gets its default back.
+        signal_hook::flag::register(signal_hook::consts::SIGPIPE, Arc::default())?;
+        let path = CString::new(program.as_os_str().as_bytes())?;
+        let argv = argv.iter().map(|argument| CString::new(argument.as_bytes()));
+        let Err(errno) = nix::unistd::execv(&path, &argv.collect::<Result<Vec<_>, _>>()?);
+        Ok(errno)
+    };
+    match execv() {
+        Ok(Errno::ENOEXEC) if is_plain_script(program) => {
+            Command::new("/bin/sh").arg(program).args(&argv[1..]).exec()
+        }
+        Ok(errno) => errno.into(),
+        Err(error) => error,
+    }
+}
+
+/// Whether a file's first line is text that names no interpreter.
+fn is_plain_script(file: &Path) -> bool {
+    let mut head = Vec::new();
+    let _ = File::open(file).and_then(|file| file.take(256).read_to_end(&mut head));
+    let first_line = head.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    !first_line.starts_with(b"#!")
+        && !first_line.starts_with(b"\x7fELF")
+        && !first_line.contains(&0)
 }
 
 /// Opens the file with this number anew, under a number that the command does not inherit.
@@ -147,6 +180,9 @@ pub(crate) fn not_started(program: &Path, error: &io::Error) -> Failure {
     let next = match error.kind() {
         io::ErrorKind::NotFound => "check the spelling and PATH; -c STRING runs a shell's command",
         io::ErrorKind::PermissionDenied => "chmod +x it, or name its interpreter: -- sh FILE",
+        _ if error.raw_os_error() == Some(Errno::ENOEXEC as i32) => {
+            "it or its interpreter is built for another processor or system; `file` tells which"
+        }
         _ => "name its interpreter: -- sh FILE",
     };
     Failure::new(Exit::Tool, format!("{} cannot be started", program.display()), error, next)

@@ -50,6 +50,7 @@ mod own_node;
 mod parse;
 mod predecessor;
 mod preempt;
+mod probe;
 mod program;
 mod report;
 mod rivals;
@@ -84,6 +85,7 @@ pub fn enter() -> Option<ExitCode> {
         Some(word) if word == launch::WORD => Some(launch::main(words)),
         Some(word) if word == backstop::WORD => Some(backstop::main()),
         Some(word) if word == address::WORD => Some(address::main()),
+        Some(word) if word == probe::SUBCOMMAND => Some(probe::main(words)),
         Some(word) if word == ear::WORD => Some(ear::main(words)),
         _ => {
             signals::hear_of_children();
@@ -135,6 +137,9 @@ pub fn run(job: Job, global: &Global) -> Outcome<u8> {
     if !is_supervisor && held.is_none() {
         global.warn_of_idle_dir();
         settings.warn_of_unknown_zone();
+        for notice in &settings.notices {
+            output.talk(&format!("tenure: {}: {notice}", settings.election));
+        }
     }
     if settings.options.dry_run {
         output.data(&dry_run::of(&settings, output.json))?;

@@ -42,6 +42,8 @@ pub(crate) enum Message {
     Disarmed,
     /// Supervisor to front: this command has the terminal.
     Runs { command: u32 },
+    /// Front to supervisor: Ctrl-C was pressed while the command had the terminal.
+    Interrupted,
     /// Front to supervisor: somebody wants an end and not to wait for it.
     Hurry,
     /// Supervisor to front: the command was stopped from the terminal, so should the front be.
@@ -65,6 +67,7 @@ impl fmt::Display for Message {
             Self::Alive => write!(f, "alive"),
             Self::Disarmed => write!(f, "disarmed"),
             Self::Runs { command } => write!(f, "runs {command}"),
+            Self::Interrupted => write!(f, "interrupted"),
             Self::Hurry => write!(f, "hurry"),
             Self::Stopped => write!(f, "stopped"),
             Self::Notify(text) => write!(f, "notify {text}"),
@@ -91,6 +94,7 @@ impl Message {
             "alive" => Self::Alive,
             "disarmed" => Self::Disarmed,
             "runs" => Self::Runs { command: first.parse().ok()? },
+            "interrupted" => Self::Interrupted,
             "hurry" => Self::Hurry,
             "stopped" => Self::Stopped,
             "notify" => Self::Notify(rest.to_owned()),
@@ -198,6 +202,7 @@ mod tests {
             Message::Slate,
             Message::Disarmed,
             Message::Runs { command: 7 },
+            Message::Interrupted,
             Message::Hurry,
             Message::Backstop,
             Message::Ask,

@@ -10,6 +10,7 @@
 
 mod due;
 mod ending;
+mod restart;
 #[cfg(test)]
 mod tests;
 mod words;
@@ -20,11 +21,13 @@ use tenure_core::Moment;
 
 use ending::Verdict;
 pub(crate) use ending::{ALARM, Cause, End, FAILED, LOST, LOST_KILLED, UNKNOWN};
+use restart::Failures;
 pub(crate) use words::{Effect, Input, OnExit, Phase, Rules};
 
 /// The signals that ask to end.
 pub(crate) const STOP_SIGNALS: [i32; 3] = [2, 3, 15];
 const HANG_UP: i32 = 1;
+const INTERRUPT: i32 = 2;
 /// What comes so soon after a request to end is the same one: `timeout` and service managers send
 /// it to the process and to its group.
 pub(crate) const SAME_REQUEST: Duration = Duration::from_millis(200);
@@ -63,8 +66,14 @@ pub(crate) struct Machine {
     /// How the command of this tenure ended.
     end: Option<End>,
     started: Moment,
+    /// The command of this tenure last ran for long enough to count as a successful start.
+    ran_stably: bool,
+    /// Restarts in this tenure.
     restarts: u32,
-    pause: Duration,
+    failures: Failures,
+    has_attempts_left: bool,
+    /// The exit code of this instance's last attempt, which failed.
+    failed_attempt: Option<u8>,
     effects: VecDeque<Effect>,
 }
 
@@ -89,8 +98,11 @@ impl Machine {
             stays: false,
             end: None,
             started: now,
+            ran_stably: false,
             restarts: 0,
-            pause: Duration::ZERO,
+            failures: Failures::default(),
+            has_attempts_left: false,
+            failed_attempt: None,
             effects: VecDeque::new(),
         };
         machine.effects.push_back(Effect::Prepare);
@@ -120,9 +132,14 @@ impl Machine {
     /// While it waits before another start: how many there were, and how long it waits.
     pub(crate) fn rests(&self) -> (u32, Duration) {
         match self.phase {
-            Phase::Resting { .. } => (self.restarts, self.pause),
+            Phase::Resting { .. } => (self.restarts, self.failures.delay),
             _ => (0, Duration::ZERO),
         }
+    }
+
+    /// Whether the user has asked this instance to exit.
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.leave.is_some()
     }
 
     pub(crate) fn phase(&self) -> Phase {
@@ -149,6 +166,7 @@ impl Machine {
                 self.phase = Phase::Contending;
                 self.act(Effect::Contend);
             }
+            Input::AttemptsLeft(any) => self.has_attempts_left = any,
             Input::Elected(deadline) => self.on_elected(deadline, now),
             Input::Deadline(deadline) => self.renewed(deadline),
             Input::Lost(left) => self.on_lost(left, now),
@@ -173,7 +191,8 @@ impl Machine {
             Input::JobStarted => self.tree = true,
             Input::ChildExited(end) => self.on_child_exited(end, now),
             Input::TreeEmpty => self.on_tree_empty(now),
-            Input::Signal(signal) => self.on_signal(signal, now),
+            Input::Signal(signal) => self.on_signal(signal, false, now),
+            Input::Interrupted => self.on_signal(INTERRUPT, true, now),
             Input::Hurry(signal) if self.tree => self.hurry(signal, now),
             Input::CheckFailed if self.leads() => self.stop(Cause::CheckFailed, now),
             Input::AddressLost if self.leads() => self.stop(Cause::AddressLost, now),
@@ -207,7 +226,9 @@ impl Machine {
             return;
         }
         (self.deadline, self.why, self.end, self.killed) = (Some(deadline), None, None, false);
-        (self.restarts, self.pause, self.begun) = (0, Duration::ZERO, false);
+        self.restarts = 0;
+        self.begun = false;
+        self.ran_stably = false;
         self.phase = Phase::Renewing;
         if !self.is_at_risk(now) {
             self.begin(now);
@@ -235,7 +256,10 @@ impl Machine {
     }
 
     fn start(&mut self, now: Moment) {
-        (self.tree, self.started, self.phase) = (true, now, Phase::Running);
+        self.tree = true;
+        self.started = now;
+        self.phase = Phase::Running;
+        self.end = None;
         self.act(Effect::Start);
     }
 
@@ -253,6 +277,7 @@ impl Machine {
 
     fn on_child_exited(&mut self, end: End, now: Moment) {
         self.end = Some(end);
+        self.failures.last_exit = Some(end);
         match self.phase {
             // A supervisor that wakes after its lease finds the command killed by others, in
             // time.
@@ -287,11 +312,14 @@ impl Machine {
                 }
                 return;
             }
+            Phase::Running => self.note_run_time(now),
             _ => {}
         }
         self.why = Some(why);
         if self.tree {
-            self.phase = Phase::Stopping { asked: now };
+            let budget = &self.rules.budget;
+            let timeout = if why.is_orderly() { budget.drain_timeout } else { budget.stop_timeout };
+            self.phase = Phase::Stopping { until: now + timeout };
             match why {
                 // The signal itself is passed on, and asks to stop.
                 Cause::Signal(_) => {}
@@ -336,20 +364,9 @@ impl Machine {
     /// Nothing runs any more: what comes after?
     fn settle(&mut self, now: Moment) {
         (self.struck, self.strikes) = (None, 0);
-        if self.why == Some(Cause::Exited) && self.leave.is_none() && self.deadline.is_some() {
-            match self.rules.on_exit {
-                OnExit::Hold => return self.phase = Phase::Holding,
-                OnExit::Restart { first, longest, at_most } => {
-                    if at_most.is_none_or(|most| self.restarts < most) {
-                        let ran = now.since(self.started);
-                        let longer = (self.pause * 2).clamp(first, longest);
-                        self.pause = if ran > longest { first } else { longer };
-                        self.restarts += 1;
-                        return self.phase = Phase::Resting { until: now + self.pause };
-                    }
-                }
-                OnExit::Resign => {}
-            }
+        if let Some(phase) = self.after_work(now) {
+            self.phase = phase;
+            return;
         }
         let time_left = self.deadline.is_some_and(|at| now < self.rules.budget.kill_at(at));
         if self.rules.demote && self.begun && time_left {
@@ -364,7 +381,8 @@ impl Machine {
     fn release(&mut self) {
         (self.deadline, self.struck, self.strikes) = (None, None, 0);
         self.phase = Phase::Releasing;
-        let may_contend = !self.rules.checked && self.why != Some(Cause::AddressLost);
+        let may_contend =
+            !self.rules.checked && self.why != Some(Cause::AddressLost) && !self.steps_aside();
         self.stays = matches!(self.verdict(), Verdict::Again) && may_contend;
         self.act(Effect::Release { stay: self.stays });
     }
@@ -380,21 +398,40 @@ impl Machine {
                 self.act(Effect::Exit(code));
             }
             Verdict::Again => {
-                self.phase = Phase::Preparing;
                 if self.begun {
                     self.began = now;
                 }
-                (self.why, self.end, self.begun) = (None, None, false);
-                self.act(Effect::Prepare);
+                if !self.steps_aside() {
+                    return self.prepare();
+                }
+                if let (true, Verdict::Exit(code)) = (self.has_attempts_left, self.final_verdict())
+                {
+                    self.failed_attempt = Some(code);
+                }
+                self.forget_tenure();
+                self.phase = Phase::BackingOff { until: now + self.step_aside_delay() };
             }
         }
     }
 
-    fn on_signal(&mut self, signal: i32, now: Moment) {
+    fn forget_tenure(&mut self) {
+        self.why = None;
+        self.end = None;
+        self.begun = false;
+    }
+
+    fn prepare(&mut self) {
+        self.forget_tenure();
+        self.phase = Phase::Preparing;
+        self.act(Effect::Prepare);
+    }
+
+    /// `is_delivered`: the command has received the signal already.
+    fn on_signal(&mut self, signal: i32, is_delivered: bool, now: Moment) {
         let asks = STOP_SIGNALS.contains(&signal)
             || (signal == HANG_UP
                 && self.rules.hang_up_ends_waiting
-                && matches!(self.phase, Phase::Preparing | Phase::Contending));
+                && self.service_state().is_none());
         let has_command = matches!(self.phase, Phase::Running | Phase::Stopping { .. });
         if !asks {
             if has_command && self.rules.forward.contains(&signal) {
@@ -404,14 +441,16 @@ impl Machine {
         }
         let again = self.leave.is_some();
         let first = *self.asked.get_or_insert(now);
-        if again && (!self.rules.hurries || now.since(first) < SAME_REQUEST) {
+        if again && (self.rules.is_partition || now.since(first) < SAME_REQUEST) {
             return;
         }
         if again && self.tree {
             return self.hurry(signal, now);
         }
         self.leave = Some(Cause::Signal(signal));
-        if has_command && self.rules.forward.contains(&signal) {
+        if has_command && is_delivered {
+            // Many programs take a second signal as a request to exit without cleaning up.
+        } else if has_command && self.rules.forward.contains(&signal) {
             self.act(Effect::Forward(signal));
         } else if self.tree && !matches!(self.phase, Phase::Demoting { .. }) {
             // The hook after the command is the end that was asked for.

@@ -3,7 +3,13 @@
 use std::{ffi::OsString, path::PathBuf, time::Duration};
 
 use clap::{Args, ValueEnum};
-use tenure_command::{args, service::ServiceArgs, web::HttpArgs};
+use tenure_command::{
+    args,
+    check::{self, Check},
+    command_line::{self, CommandLine},
+    service::ServiceArgs,
+    web::HttpArgs,
+};
 use tenure_core::{CandidateId, Value};
 
 use crate::{
@@ -11,7 +17,7 @@ use crate::{
     budget::Time,
     member::Member,
     notify::Notify,
-    parse::{self, CommandLine, Compat, Listen, Signals},
+    parse::{self, Compat, Listen, Signals},
     slots::{self, OncePer},
 };
 
@@ -23,6 +29,8 @@ pub(crate) struct Options {
     pub(crate) is_lock: bool,
     #[command(flatten)]
     pub(crate) who: CandidateArgs,
+    #[command(flatten)]
+    pub(crate) job: JobArgs,
     #[command(flatten)]
     pub(crate) member: Member,
     #[command(flatten)]
@@ -57,7 +65,7 @@ pub(crate) struct Options {
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Candidate")]
 pub(crate) struct CandidateArgs {
-    /// Name of this candidate, unique in the election [default: POD_NAME, or HOST-PID-CHANCE]
+    /// Name of this candidate, unique in the election [default: POD_NAME, or HOST-PID-RANDOM]
     #[arg(long, env = "TENURE_ID", value_name = "ID")]
     pub(crate) id: Option<CandidateId>,
     /// Text that observers see beside the leader's id, such as its address [default: the id]
@@ -104,6 +112,22 @@ pub(crate) struct CandidateArgs {
     pub(crate) service: ServiceArgs,
 }
 
+/// Limits and expectations of a job.
+#[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "Jobs")]
+pub(crate) struct JobArgs {
+    /// Stop the command if it runs for longer than this, and exit with 118
+    #[arg(long, value_name = "DUR", value_parser = args::some_time)]
+    pub(crate) time_limit: Option<Duration>,
+    /// Report the job as overdue if this much time passes without a successful run
+    #[arg(long, value_name = "DUR", value_parser = args::some_time)]
+    pub(crate) expect_every: Option<Duration>,
+    /// If a run fails, times out or is lost, run its slot again, up to N times in all on all hosts
+    #[arg(long, value_name = "N", default_value_t = 1, conflicts_with = "again",
+          value_parser = clap::value_parser!(u16).range(1..=1000))]
+    pub(crate) attempts: u16,
+}
+
 /// What comes after.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "After a loss, after the command")]
@@ -115,10 +139,11 @@ pub(crate) struct SequelArgs {
     /// What to do when the command ends by itself
     #[arg(long, value_enum, value_name = "WHAT", default_value_t = OnExit::Resign)]
     pub(crate) on_exit: OnExit,
-    /// Shortest and longest pause before a restart; it doubles in between
+    /// Minimum and maximum delay before a restart or another attempt; it doubles in between
     #[arg(long, value_name = "DUR..DUR", default_value = "1s..30s", value_parser = args::span)]
     pub(crate) backoff: (Duration, Duration),
-    /// Resign after this many restarts in one tenure
+    /// Resign and exit after this many restarts in one tenure [default: never exit; let a standby
+    /// try after three consecutive runs shorter than a minute]
     #[arg(long, value_name = "N")]
     pub(crate) max_restarts: Option<u32>,
     /// For services: restart the command when it ends, and contend again after a loss (--on-lost
@@ -201,9 +226,10 @@ pub(crate) enum StdinFrom {
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Health")]
 pub(crate) struct HealthArgs {
-    /// Resign if this check fails while leading, and contend again only after it succeeds
-    #[arg(long, value_name = "CMD", value_parser = parse::words)]
-    pub(crate) check: Option<CommandLine>,
+    /// Resign if this check fails while leading, and contend again when it succeeds: a command,
+    /// http://HOST:PORT/PATH or tcp://HOST:PORT
+    #[arg(long, value_name = "CMD|URL", value_parser = check::parse)]
+    pub(crate) check: Option<Check>,
     /// Time between two checks, and the time limit of each
     #[arg(long, value_name = "DUR", default_value = "2s", value_parser = args::some_time)]
     pub(crate) check_interval: Duration,
@@ -211,9 +237,9 @@ pub(crate) struct HealthArgs {
     #[arg(long, value_name = "N", default_value_t = 3,
           value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) check_fail: u32,
-    /// Do not contend until this succeeds
-    #[arg(long, value_name = "CMD", value_parser = parse::words)]
-    pub(crate) ready_check: Option<CommandLine>,
+    /// Do not contend until this check succeeds
+    #[arg(long, value_name = "CMD|URL", value_parser = check::parse)]
+    pub(crate) ready_check: Option<Check>,
 }
 
 /// Hooks: programs with arguments, separated by spaces, quoted as for a shell; no shell.
@@ -221,19 +247,19 @@ pub(crate) struct HealthArgs {
 #[command(next_help_heading = "Hooks (called with EVENT ROLE ELECTION TOKEN; no shell)")]
 pub(crate) struct HookArgs {
     /// Run after winning, before the command starts; if it fails, tenure resigns
-    #[arg(long, value_name = "CMD", value_parser = parse::words)]
+    #[arg(long, value_name = "CMD", value_parser = command_line::parse)]
     pub(crate) on_promote: Option<CommandLine>,
     /// Run after the command is dead, before tenure gives up leadership
-    #[arg(long, value_name = "CMD", value_parser = parse::words)]
+    #[arg(long, value_name = "CMD", value_parser = command_line::parse)]
     pub(crate) on_demote: Option<CommandLine>,
     /// Run when this instance starts to wait
-    #[arg(long, value_name = "CMD", value_parser = parse::words)]
+    #[arg(long, value_name = "CMD", value_parser = command_line::parse)]
     pub(crate) on_standby: Option<CommandLine>,
     /// Run when this instance sees another leader
-    #[arg(long, value_name = "CMD", value_parser = parse::words)]
+    #[arg(long, value_name = "CMD", value_parser = command_line::parse)]
     pub(crate) on_change: Option<CommandLine>,
     /// Run after a loss of leadership, once the command is dead
-    #[arg(long, value_name = "CMD", value_parser = parse::words)]
+    #[arg(long, value_name = "CMD", value_parser = command_line::parse)]
     pub(crate) on_loss: Option<CommandLine>,
     /// Time limit for one hook
     #[arg(long, value_name = "DUR", default_value = "10s", value_parser = args::some_time)]

@@ -26,10 +26,6 @@ const SIGNALS: [(&str, Signal); 12] = [
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Signals(pub(crate) Vec<i32>);
 
-/// A program and its arguments.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct CommandLine(pub(crate) Vec<String>);
-
 /// Where HTTP is answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Listen {
@@ -67,41 +63,6 @@ pub(crate) fn signals(text: &str) -> Result<Signals, String> {
     text.split(',').map(signal).collect::<Result<_, _>>().map(Signals)
 }
 
-/// A program and its arguments, separated by spaces, with the quotes and backslashes of a shell; no
-/// variables, and nothing else of it.
-pub(crate) fn words(text: &str) -> Result<CommandLine, String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
-    let mut rest = text.chars();
-    while let Some(it) = rest.next() {
-        match (quote, it) {
-            (None, '\'' | '"') => {
-                quote = Some(it);
-                word.get_or_insert_default();
-            }
-            (Some(begun), _) if begun == it => quote = None,
-            (None, it) if it.is_whitespace() => words.extend(word.take()),
-            (None, '\\') => {
-                let next = rest.next().ok_or("it ends with a lone backslash")?;
-                word.get_or_insert_default().push(next);
-            }
-            (Some('"'), '\\') => match rest.next() {
-                Some(next @ ('"' | '\\' | '$' | '`')) => word.get_or_insert_default().push(next),
-                next => word.get_or_insert_default().extend(['\\'].into_iter().chain(next)),
-            },
-            _ => word.get_or_insert_default().push(it),
-        }
-    }
-    if let Some(quote) = quote {
-        return Err(format!("a quotation that begins with {quote} has no end"));
-    }
-    words.extend(word);
-    if words.is_empty() {
-        Err(String::from("there is no program in it"))
-    } else {
-        Ok(CommandLine(words))
-    }
-}
-
 /// `K=V`.
 pub(crate) fn assignment(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
@@ -137,21 +98,6 @@ mod tests {
         assert_eq!(listen("unix:/run/x"), Ok(Listen::Unix("/run/x".into())));
         assert!(matches!(listen("127.0.0.1:0"), Ok(Listen::Tcp(_))));
         assert!(listen("4040").is_err());
-    }
-
-    #[test]
-    fn words_are_split_as_a_shell_does() {
-        for (text, expected) in [
-            ("sh -c 'exit 0'", &["sh", "-c", "exit 0"] as &[&str]),
-            (r#"say "a  b"'c d'e ''"#, &["say", "a  bc de", ""]),
-            (r#"a\ b "x\"y\z" 'x\y'"#, &["a b", r#"x"y\z"#, r"x\y"]),
-            ("  /bin/true\t x ", &["/bin/true", "x"]),
-        ] {
-            assert_eq!(words(text).unwrap().0, expected, "{text}");
-        }
-        for wrong in ["", "  ", "sh -c 'exit 0", "a \"b", "a\\"] {
-            assert!(words(wrong).is_err(), "{wrong}");
-        }
     }
 
     #[test]

@@ -3,6 +3,8 @@
 //! A thread of its own writes them: a reader that is slow, or has stopped, cannot hold up the
 //! supervision.
 
+mod messages;
+
 use std::{
     fs::{File, Metadata},
     io::{self, Write},
@@ -16,7 +18,6 @@ use serde::Serialize;
 use tenure_command::{
     error::{Failure, Outcome},
     output::{Output, json, time},
-    store,
 };
 use tenure_core::{CandidateId, ElectionName, Token};
 
@@ -70,6 +71,9 @@ pub(crate) enum Event {
         /// This instance took it itself, and lost that tenure.
         #[serde(skip)]
         own: bool,
+        /// The slot is a name that never changes.
+        #[serde(skip)]
+        is_constant: bool,
         #[serde(skip)]
         told: String,
     },
@@ -131,8 +135,21 @@ pub(crate) enum Event {
     AtRisk { token: Token, remaining_ms: u64 },
     /// Everything is asked to stop.
     Demoting { token: Option<Token>, reason: &'static str },
-    /// Everything is killed.
-    ChildKilled { token: Option<Token> },
+    /// Processes were killed.
+    ChildKilled {
+        token: Option<Token>,
+        /// The stop was an orderly one.
+        #[serde(skip)]
+        is_drain: bool,
+    },
+    /// The kernel does not permit signals to these processes.
+    KillRefused { token: Option<Token>, processes: Vec<String> },
+    /// The work failed here. This instance resigns, backs off, and contends again.
+    SteppingAside { token: Token, reason: &'static str, code: Option<u8>, pause_ms: u64 },
+    /// An earlier run of the slot did not succeed, and this instance runs it again.
+    Retrying { attempt: u16, max_attempts: u16 },
+    /// The start or the result of a run is missing from the job's record.
+    RunNotRecorded { reason: String },
     /// Nothing runs any more.
     Demoted { token: Option<Token> },
     /// Something may still act although the lease is over.
@@ -159,118 +176,6 @@ pub(crate) enum Event {
         #[serde(skip)]
         early: Option<String>,
     },
-}
-
-impl Event {
-    /// Whether the event is told with `--quiet`, too.
-    fn is_error(&self) -> bool {
-        matches!(self, Self::Refused { .. } | Self::SafetyAlarm { .. } | Self::SlotPassed { .. })
-            || matches!(self, Self::Lost { .. } | Self::AtRisk { .. } | Self::Exiting { .. })
-            || matches!(self, Self::SlotGivenBack { reason: Some(_), .. })
-            || matches!(self, Self::SlotTaken { own: true, .. } | Self::SlotUndone { .. })
-    }
-
-    fn human(&self) -> Option<String> {
-        let length = |millis: u64| time::span(Duration::from_millis(millis));
-        Some(match self {
-            Self::Unanswered { store, reason: None } => format!("waits for an answer of {store}"),
-            Self::Unanswered { store, reason: Some(reason) } => {
-                format!("waits for an answer of {store}: {reason}")
-            }
-            Self::Standby { waits: false, .. } => return None,
-            Self::Standby { queue: false, rival: true, .. } => {
-                String::from("waits, somebody else leads")
-            }
-            Self::Standby { queue: false, rests, .. } => store::waits(*rests),
-            Self::Standby { position, .. } => format!("waits, number {position} in the queue"),
-            // Two teams may have chosen one name.
-            Self::Changed { leader: Some(leader), is_awaited: true, .. } => {
-                format!("the leader is {leader}")
-            }
-            Self::Refused { reason } => format!("refused for now: {reason}"),
-            Self::VoteMissing { reason } => {
-                format!("has no vote any more, and tries again: {reason}")
-            }
-            Self::VoteBack => String::from("has its vote again"),
-            Self::Elected { token } => format!("leads with token {token}"),
-            Self::AddressTaken { addresses, .. } => {
-                format!("this host has {} now", addresses.join(", "))
-            }
-            Self::SlotTaken { slot, slot_token, own: true, .. } => format!(
-                "slot {slot} was taken by this very instance (token {slot_token}), which lost leadership \
-                 before its command had ended: nothing runs, here or elsewhere; --again runs it"
-            ),
-            Self::SlotTaken { told, .. } => {
-                format!("{told}: nothing to do; --again runs it once more")
-            }
-            Self::SlotUndone { told, .. } => {
-                format!("{told}, and did not end well: nothing runs now; --again does it once more")
-            }
-            Self::SlotAgain { slot, slot_token, asked } => format!(
-                "runs slot {asked} all the same (--again): {slot} was taken before (token {slot_token})"
-            ),
-            Self::SlotPassed { slot, later, slot_token, is_stuck: true } => format!(
-                "slot {slot} would never come: {later} was taken last (token {slot_token}), by a clock that \
-                 was wrong, or for another kind of slot. Nothing ran; --again runs it, and the next ones \
-                 then run by themselves"
-            ),
-            Self::SlotPassed { slot, later, slot_token, .. } => format!(
-                "slot {slot} comes before {later}, which was taken before (token {slot_token}): \
-                 nothing ran, and perhaps no host ever ran it; --again does"
-            ),
-            Self::SlotGivenBack { slot, reason: None } => {
-                format!("slot {slot} is free again: its command was not started")
-            }
-            Self::SlotGivenBack { slot, reason: Some(reason) } => format!(
-                "slot {slot} stays taken although its command was not started ({reason}); --again runs it"
-            ),
-            Self::LeftBehind { processes, .. } => format!(
-                "the command has ended and left behind {}: stops that, leadership ends with it",
-                processes.join(", ")
-            ),
-            // The first ones, and then fewer and fewer.
-            Self::Restarts { restarts, pause_ms, code, .. }
-                if restarts.is_power_of_two() || *pause_ms >= 10_000 =>
-            {
-                format!(
-                    "the command ended with code {code}: starts it again in {} (restart {restarts}), and \
-                     goes on leading",
-                    length(*pause_ms)
-                )
-            }
-            Self::RenewFailed { remaining_ms, .. } => {
-                format!("a renewal is overdue, the lease lasts {} more", length(*remaining_ms))
-            }
-            Self::ClockJump { suspended_ms, wall_ms } => format!(
-                "the machine was suspended for {}, the wall clock set by {}{}",
-                length(*suspended_ms),
-                if *wall_ms < 0 { "-" } else { "" },
-                length(wall_ms.unsigned_abs())
-            ),
-            Self::AtRisk { remaining_ms, .. } => format!(
-                "no renewal is acknowledged, the lease lasts {} more: stops the command",
-                length(*remaining_ms)
-            ),
-            Self::ChildKilled { .. } => String::from("kills what did not stop in time"),
-            Self::SafetyAlarm { .. } => String::from(
-                "SAFETY ALARM: the lease is over, and something that was started may still run",
-            ),
-            Self::HandoverAsked { .. } => String::from("is asked to hand over: stops the command"),
-            Self::Handover { token } => format!("hands over (token {token})"),
-            Self::Resigned { token } => format!("resigns (token {token})"),
-            Self::Lost { token, reason } => format!("lost leadership (token {token}, {reason})"),
-            Self::HookSkipped { hook, reason } => format!("did not run hook {hook}: {reason}"),
-            Self::HookEnded { hook, code, signal } if *code != Some(0) => match (code, signal) {
-                (Some(code), _) => format!("hook {hook} ended with code {code}"),
-                (None, signal) => format!("hook {hook} died of signal {}", signal.unwrap_or(0)),
-            },
-            Self::CheckFailed { failures } => format!("the health check failed {failures} times"),
-            Self::Exiting { code, early: Some(early), .. } => {
-                format!("ends with code {code}: {early}")
-            }
-            _ => return None,
-        })
-    }
 }
 
 /// What every line has.

@@ -50,6 +50,19 @@ pub(crate) struct Settings {
     pub(crate) partition: Option<(u32, u32)>,
     /// Also what happens all the time is told.
     pub(crate) verbose: bool,
+    /// Likely mistakes that are no errors.
+    pub(crate) notices: Vec<String>,
+}
+
+/// What is reported to the store about the work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WorkKind {
+    /// Each run and its result.
+    Job,
+    /// Only that nobody is expected to lead between runs.
+    Lock,
+    /// The state of the command.
+    Service,
 }
 
 impl Settings {
@@ -71,7 +84,7 @@ impl Settings {
         let usual = longest.map_or(usual, |longest| usual.at_most(longest));
         let on_kubernetes =
             place::store_url(global).is_some_and(tenure_command::store::is_kubernetes);
-        let usual = if on_kubernetes { usual.at_least(Ttl::ON_KUBERNETES) } else { usual };
+        let usual = if on_kubernetes { usual.on_kubernetes() } else { usual };
         let slow = place::store_url(global).and_then(tenure_command::store::recovers_in);
         let usual = slow.map_or(usual, |recovery| usual.recovers_in(recovery));
         let suits = |budget: &Budget| address::suits(&options.address, budget);
@@ -85,7 +98,21 @@ impl Settings {
                 "a shorter name",
             )));
         }
-        let restarts = options.after.forever || options.after.on_exit == args::OnExit::Restart;
+        let restarts = options.after.restarts();
+        if restarts && (options.job.time_limit.is_some() || options.job.expect_every.is_some()) {
+            return Err(failed(Failure::usage(
+                "--time-limit and --expect-every cannot go with --forever or --on-exit restart",
+                "they are for jobs, which end; a service runs until it is stopped",
+                "remove one of them; --check detects a service that hangs",
+            )));
+        }
+        if options.job.attempts > 1 && !once {
+            return Err(failed(Failure::usage(
+                "--attempts needs --once-per or --at-most-every",
+                "attempts are counted for each slot",
+                "add one of them; for a service, use --forever",
+            )));
+        }
         if once && (restarts || options.who.slots > 1) {
             return Err(failed(Failure::usage(
                 "--once-per and --at-most-every cannot go with --forever, --on-exit restart or --slots",
@@ -130,6 +157,16 @@ impl Settings {
                 every.map(|every| Work::apart(every, clock::wall(), options.who.again))
             }
         };
+        let work = work.map(|work| work.with_attempts(options.job.attempts));
+        let mut notices = Vec::from_iter(budget.warning(&options.time, &usual));
+        let has_timeout_flag =
+            global.timeout.is_some() && std::env::var_os("TENURE_TIMEOUT").is_none();
+        if once && has_timeout_flag && options.job.time_limit.is_none() {
+            notices.push(String::from(
+                "--timeout limits the wait for a response of the store; to limit how long the job \
+                 runs, use --time-limit",
+            ));
+        }
         reachable(&options).map_err(failed)?;
         let hooks = hooks::find(&options).map_err(failed)?;
         let store = store::find(&options.member, global).map_err(failed)?;
@@ -172,6 +209,7 @@ impl Settings {
             work,
             partition: None,
             verbose,
+            notices,
         })
     }
 
@@ -204,11 +242,7 @@ impl Settings {
     /// What decides.
     pub(crate) fn rules(&self, terminal: bool) -> Rules {
         let Options { time, after, child, .. } = &self.options;
-        let restart = OnExit::Restart {
-            first: after.backoff.0,
-            longest: after.backoff.1,
-            at_most: after.max_restarts,
-        };
+        let restart = OnExit::Restart { max_restarts: after.max_restarts };
         Rules {
             budget: self.budget,
             // A store that knows who leads says so sooner.
@@ -224,7 +258,10 @@ impl Settings {
             timeout_code: time.conflict_exit_code,
             lost_code: after.lost_code,
             forward: child.forward.0.clone(),
-            hurries: self.partition.is_none(),
+            backoff: after.backoff,
+            time_limit: self.options.job.time_limit,
+            is_forever: after.forever,
+            is_partition: self.partition.is_some(),
             hang_up_ends_waiting: terminal,
             promote: self.hooks.promote.is_some(),
             demote: self.hooks.demote.is_some(),
@@ -232,6 +269,22 @@ impl Settings {
             holds_address: !self.options.address.is_empty(),
             checked: self.hooks.check.is_some() || self.hooks.ready_check.is_some(),
         }
+    }
+
+    pub(crate) fn work_kind(&self) -> WorkKind {
+        let Options { job, time, after, is_lock, .. } = &self.options;
+        if self.work.is_some() || job.time_limit.is_some() || job.expect_every.is_some() {
+            WorkKind::Job
+        } else if (*is_lock || time.no_wait) && !after.restarts() {
+            WorkKind::Lock
+        } else {
+            WorkKind::Service
+        }
+    }
+
+    /// Whether a command that exits may be started again by this instance.
+    pub(crate) fn may_restart(&self) -> bool {
+        self.options.after.restarts() || self.options.job.attempts > 1
     }
 
     /// The shortest lease, if somebody chose it.
@@ -264,6 +317,10 @@ impl Options {
 }
 
 impl SequelArgs {
+    fn restarts(&self) -> bool {
+        self.forever || self.on_exit == args::OnExit::Restart
+    }
+
     /// Whether an instance contends again after a loss or a hand-over. A voter does unless told
     /// otherwise: two routine hand-overs would end two of three, and nobody could be elected again.
     fn stands_by(&self, votes: bool) -> bool {

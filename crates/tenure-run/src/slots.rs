@@ -4,7 +4,10 @@
 //! What counts is decided here, from what is [recorded](record) and what is asked, without clock or
 //! I/O.
 
+mod attempts;
 mod calendar;
+mod name;
+mod order;
 mod record;
 mod taking;
 mod telling;
@@ -47,6 +50,8 @@ pub(crate) struct Work {
     started: WallTime,
     /// The work is to be done although it was done before.
     again: bool,
+    /// How often one slot may be run.
+    pub(crate) max_attempts: u16,
     /// For people, and for the command.
     pub(crate) shown: Value,
 }
@@ -88,13 +93,22 @@ impl Work {
                 (Cadence::Since { begun, length: *length, zone: zone.clone(), former }, shown)
             }
         };
-        Self { what, started, again, shown }
+        Self { what, started, again, max_attempts: 1, shown }
     }
 
     /// Not within this time of the last start.
     pub(crate) fn apart(length: Duration, started: WallTime, again: bool) -> Self {
         let shown = Value::new(time::rfc3339(started)).unwrap_or_default();
-        Self { what: Cadence::Apart(length), started, again, shown }
+        Self { what: Cadence::Apart(length), started, again, max_attempts: 1, shown }
+    }
+
+    pub(crate) fn with_attempts(self, max_attempts: u16) -> Self {
+        Self { max_attempts, ..self }
+    }
+
+    /// Whether the slot is a name that never changes, so that the job runs only once, ever.
+    pub(crate) fn is_constant(&self) -> bool {
+        self.what == Cadence::Named && name::is_constant(self.shown.as_str())
     }
 
     /// Whether the work is to be done by the tenure with this token, which belongs to `by`.
@@ -132,7 +146,7 @@ impl Work {
 
     fn after_name(&self, last: Record<'_>, at: Option<WallTime>) -> Option<Answer> {
         let name = self.shown.as_str();
-        match natural(name, last.meaning) {
+        match order::compare(name, last.meaning) {
             _ if name == last.meaning => Some(done(last)),
             // Before there were names, there was a time.
             Ordering::Less if at.is_some() && calendar::read(name).is_none() => Some(Answer::Stuck),
@@ -195,34 +209,6 @@ fn done(last: Record<'_>) -> Answer {
         Fate::Begun | Fate::Undone => Answer::Undone,
         Fate::Unknown | Fate::Done => Answer::Done,
     }
-}
-
-/// The order that people mean: numbers inside compare as numbers.
-fn natural(one: &str, other: &str) -> Ordering {
-    let (mut a, mut b) = (one, other);
-    loop {
-        let (x, y) = (number(a), number(b));
-        if !x.is_empty() && !y.is_empty() {
-            (a, b) = (&a[x.len()..], &b[y.len()..]);
-            let (x, y) = (x.trim_start_matches('0'), y.trim_start_matches('0'));
-            match x.len().cmp(&y.len()).then_with(|| x.cmp(y)) {
-                Ordering::Equal => continue,
-                other => return other,
-            }
-        }
-        let (mut rest_a, mut rest_b) = (a.chars(), b.chars());
-        match (rest_a.next(), rest_b.next()) {
-            (None, None) => return one.cmp(other),
-            (x, y) if x == y => (a, b) = (rest_a.as_str(), rest_b.as_str()),
-            (x, y) => return x.cmp(&y),
-        }
-    }
-}
-
-/// The digits at the beginning.
-fn number(text: &str) -> &str {
-    let end = text.find(|it: char| !it.is_ascii_digit()).unwrap_or(text.len());
-    &text[..end]
 }
 
 #[cfg(test)]

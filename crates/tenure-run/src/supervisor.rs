@@ -2,7 +2,8 @@
 //! [`Machine`]. It turns what happens into inputs, and carries effects out.
 //!
 //! What it must remember has three owners: [`Candidacy`], [`Tenure`] and [`Workplace`].
-//! None of them gives the machine an input; the order in which things happen stands in this file.
+//! None of them gives the machine an input; the order in which things happen stands in this file,
+//! and for events from the store in [`store_events`].
 //!
 //! Its main thread starts everything, because the kernel's parent-death signal follows the
 //! *thread* that forked, and it lives as long as the process.
@@ -10,6 +11,8 @@
 mod candidacy;
 mod front;
 mod safeguards;
+mod status;
+mod store_events;
 mod tenure;
 mod words;
 mod workplace;
@@ -21,10 +24,10 @@ use rustix::{
     process::{getpid, set_child_subreaper},
 };
 use tenure_command::{
-    error::{Exit, Failure, Outcome},
+    error::{Failure, Outcome},
     output::{Output, time},
 };
-use tenure_core::{Moment, Sighting, View};
+use tenure_core::Moment;
 use tenure_quorum::clock;
 
 use self::{
@@ -33,8 +36,8 @@ use self::{
 };
 use crate::{
     address::{Addresses, no_link},
-    children::{Children, Kind},
-    contest::{Lease, News, Order},
+    children::{Children, Killed, Kind},
+    contest::{Lease, Order},
     environment::{Occasion, candidate_id},
     front::{is_terminal_stop, lost_before},
     health::{Finding, Health, NOT_READY},
@@ -193,16 +196,6 @@ impl Supervisor {
         self.publish();
     }
 
-    /// What others may see.
-    fn publish(&self) {
-        let mut status = self.status.lock();
-        status.election = self.tenure.election.clone();
-        status.child = self.workplace.children.command();
-        status.contends = self.machine.phase() == Phase::Contending;
-        status.connected = self.candidacy.is_connected;
-        status.no_vote.clone_from(&self.candidacy.no_vote);
-    }
-
     fn act(&mut self, effect: Effect) {
         let (token, why) = (self.tenure.token, self.machine.why());
         match effect {
@@ -218,7 +211,10 @@ impl Supervisor {
             Effect::Promote => self.start_work(Kind::Promote),
             Effect::Demote => self.start_work(Kind::Demote),
             Effect::Start => self.start_work(Kind::Command),
-            Effect::Forward(signal) => self.workplace.children.forward(signal),
+            Effect::Forward(signal) => {
+                self.workplace.children.forward(signal);
+                self.report_refusal(self.workplace.children.protected());
+            }
             Effect::SoftStop => {
                 if let (Some(Cause::AtRisk), Some(token)) = (why, token) {
                     let left = self.workplace.lease.deadline().map(|at| at.since(clock::moment()));
@@ -231,15 +227,22 @@ impl Supervisor {
                 if why == Some(Cause::Exited) && !processes.is_empty() {
                     self.report.tell(&Event::LeftBehind { token, processes });
                 }
+                self.report_refusal(self.workplace.children.protected());
             }
             Effect::StopRest => _ = self.workplace.children.soft_stop(),
             Effect::HardKill => {
-                // What cannot be killed is tried again and again, and told once.
-                if self.machine.strikes() == 1 {
-                    self.report.tell(&Event::ChildKilled { token });
-                }
                 self.workplace.safeguards.spare_the_supervisor();
-                self.workplace.children.hard_kill();
+                let killed = self.workplace.children.hard_kill();
+                // A kill is repeated until nothing is left, and reported once.
+                match killed {
+                    _ if self.machine.strikes() > 1 => {}
+                    Killed::Nothing => {}
+                    Killed::Processes => {
+                        let is_drain = why.is_some_and(Cause::is_orderly);
+                        self.report.tell(&Event::ChildKilled { token, is_drain });
+                    }
+                    Killed::Denied(processes) => self.report_refusal(Some(processes)),
+                }
             }
             Effect::Alarm => self.report.tell(&Event::SafetyAlarm { token }),
             Effect::Release { stay } => self.release(stay),
@@ -257,8 +260,19 @@ impl Supervisor {
         }
     }
 
+    /// Reports, once in a tenure, that the kernel refuses signals to these processes.
+    fn report_refusal(&mut self, processes: Option<Vec<String>>) {
+        if let Some(processes) = processes
+            && !std::mem::replace(&mut self.tenure.is_refusal_reported, true)
+        {
+            self.report.tell(&Event::KillRefused { token: self.tenure.token, processes });
+        }
+    }
+
     /// Starts the command, or one of the two hooks around it.
     fn start_work(&mut self, kind: Kind) {
+        // The command may ask for its own status as soon as it starts.
+        self.publish();
         let occasion = self.occasion(kind.event(), true);
         let Self { workplace, machine, report, .. } = self;
         let started = match kind {
@@ -277,9 +291,20 @@ impl Supervisor {
 
     fn release(&mut self, stay: bool) {
         self.workplace.clear(&self.machine, self.tenure.token);
+        // The last state of this tenure goes to the store before the release.
+        self.publish();
         let why = self.machine.why();
         if let Some(token) = self.tenure.token {
             self.report.tell(&Event::Demoted { token: Some(token) });
+            if self.machine.steps_aside() {
+                self.workplace.failure = None;
+                self.report.tell(&Event::SteppingAside {
+                    token,
+                    reason: why.map_or("exited", Cause::as_str),
+                    code: self.machine.end().map(End::code),
+                    pause_ms: time::millis(self.machine.step_aside_delay()),
+                });
+            }
             match why {
                 Some(Cause::Lost) => {}
                 Some(Cause::Handover) => self.report.tell(&Event::Handover { token }),
@@ -294,7 +319,7 @@ impl Supervisor {
             // Nothing is held, and the thread that connects may be at it for a while.
             return self.input(Input::Released);
         }
-        self.order(Order::Release { stay, idle });
+        self.order(Order::Release { stay, idle, result: self.machine.run_result() });
     }
 
     fn order(&mut self, order: Order) {
@@ -305,7 +330,8 @@ impl Supervisor {
     }
 
     fn occasion(&self, event: &'static str, leads: bool) -> Occasion {
-        self.tenure.occasion(event, leads, self.machine.why())
+        let exit_code = self.machine.end().map(End::code);
+        Occasion { exit_code, ..self.tenure.occasion(event, leads, self.machine.why()) }
     }
 
     fn look_at_front(&mut self) {
@@ -319,6 +345,7 @@ impl Supervisor {
                     }
                 }
                 Receipt::Message(Message::Ask, _) => self.workplace.front.say(&Message::Alive),
+                Receipt::Message(Message::Interrupted, _) => self.input(Input::Interrupted),
                 Receipt::Message(Message::Hurry, _) => self.input(Input::Hurry(INTERRUPT)),
                 Receipt::Message(..) => {}
                 Receipt::Nothing => break,
@@ -358,6 +385,12 @@ impl Supervisor {
                     self.settings.work.is_some() && self.workplace.children.never_began();
                 self.report.tell(&Event::ChildExited { token: self.tenure.token, code, signal });
                 self.input(Input::ChildExited(end));
+                // Ctrl-C can come before the process that listens for it has started.
+                let by_ctrl_c = signal.map(i32::from) == Some(INTERRUPT)
+                    && self.workplace.children.has_terminal();
+                if by_ctrl_c && self.settings.may_restart() && !self.machine.is_leaving() {
+                    self.input(Input::Interrupted);
+                }
             }
             Kind::Promote | Kind::Demote => {
                 self.report.tell(&Event::HookEnded { hook: kind.event(), code, signal });
@@ -376,136 +409,9 @@ impl Supervisor {
         self.workplace.children.none_is_left();
         // Also while this instance leads on without a command: the number of the group is free.
         self.workplace.safeguards.backstop.names(None);
-        if (self.machine.why(), self.machine.end()) == (Some(Cause::Exited), Some(End::Code(0))) {
-            // Before leadership can go: whoever is elected next may be this instance.
-            self.workplace.safeguards.slate.finish_slot();
-            if self.settings.work.is_some() {
-                self.order(Order::Done);
-            }
-        }
+        self.finish_run();
         self.input(Input::TreeEmpty);
         self.report.tell_each(self.tenure.restart(&self.machine));
-    }
-
-    fn on_news(&mut self, news: News) {
-        let (token, phase) = (self.tenure.token, self.machine.phase());
-        let (contends, waits) = (phase == Phase::Contending, !self.settings.options.time.no_wait);
-        let Self { candidacy, report, settings, .. } = self;
-        match news {
-            News::Unreached(failure) => report.tell_each(candidacy.miss(failure)),
-            News::Connected => {
-                if candidacy.connect() && contends {
-                    self.order(Order::Contend);
-                }
-            }
-            // An instance that is to end is told apart.
-            News::Late { contends } if token.is_none() && phase != Phase::Releasing => {
-                report.tell_each(candidacy.be_late());
-                // A leader of its name is not this process, which would know by now.
-                if contends {
-                    candidacy.rivals.wait_long();
-                    self.look_for_rival();
-                }
-            }
-            // Whoever has asked for the end wonders why it does not come.
-            News::Unheard if phase == Phase::Releasing => report.tell(&candidacy.silence()),
-            // An instance that does not wait says at its end why it was not elected.
-            News::Paused if contends && waits => {
-                let election = &settings.election;
-                let reason = format!("the election is paused; tenure resume {election} ends that");
-                report.tell(&Event::Refused { reason });
-            }
-            News::Late { .. } | News::Unheard | News::Paused => {}
-            News::Waiting(position, queue) => {
-                report.tell(&candidacy.queue(position, queue, waits));
-                self.workplace.children.queue_hook(self.occasion("standby", false));
-                self.look_for_rival();
-            }
-            News::Elected(election, token, lock) => {
-                candidacy.rivals.lead(token);
-                self.workplace.children.lock = lock;
-                report.election = election.clone();
-                self.tenure.begin(election, token, settings.work.is_some());
-                report.tell(&Event::Elected { token });
-                // Nothing left of the lease means that it is over already, and said so next.
-                self.input(Input::Elected(self.workplace.lease.deadline().unwrap_or_default()));
-            }
-            News::Slot(found, own) => {
-                if let Some((event, input)) = words::of_slot(settings, &found, own) {
-                    report.tell(&event);
-                    self.input(input);
-                }
-            }
-            News::GivenBack(outcome) => {
-                let (slot, reason) = (words::own_slot(settings), outcome.err());
-                report.tell(&Event::SlotGivenBack { slot, reason });
-            }
-            News::TakenBefore(known) => {
-                let (slot, slot_token) = (known.slot.name.to_string(), known.slot.token);
-                report.tell(&Event::SlotAgain {
-                    slot,
-                    slot_token,
-                    asked: words::own_slot(settings),
-                });
-            }
-            News::Vote(vote) => {
-                report.tell(&candidacy.vote(vote));
-                self.publish();
-            }
-            News::Lost(reason) => {
-                self.tenure.loss = Some(reason);
-                report.tell_each(token.map(|token| Event::Lost { token, reason }));
-                self.input(Input::Lost(self.workplace.lease.deadline()));
-            }
-            News::HandoverAsked => {
-                report.tell_each(token.map(|token| Event::HandoverAsked { token }));
-                self.input(Input::HandoverAsked);
-            }
-            News::Refused(reason, has_twin) => {
-                report.tell(&candidacy.refuse(reason, has_twin));
-                self.look_for_rival();
-            }
-            News::ShutOut(reason) => {
-                if contends {
-                    candidacy.rivals.shut_out(&reason);
-                    if !waits && candidacy.fails_if_shut_out() {
-                        return self.input(Input::Failed);
-                    }
-                }
-                report.tell(&Event::Refused { reason });
-            }
-            News::Failed(failure) => {
-                let silent = failure.exit == Exit::Unavailable;
-                candidacy.failure = Some(failure);
-                self.input(if silent { Input::NoAnswer } else { Input::Failed });
-            }
-            News::Released => self.input(Input::Released),
-            News::Seen(sighting) => self.on_sighting(&sighting),
-        }
-    }
-
-    fn on_sighting(&mut self, sighting: &Sighting) {
-        self.report.tell_each(self.candidacy.see(sighting));
-        self.look_for_rival();
-        let seen = sighting.view.leader().map(|leader| (leader.id.clone(), leader.token));
-        let before = std::mem::replace(&mut self.status.lock().leader, seen.clone());
-        let ((leader, leader_token), (_, before)) = (seen.unzip(), before.unzip());
-        if sighting.view != View::Unknown && before != leader_token {
-            let is_awaited = before.is_none() && self.candidacy.awaits_rival(&self.settings);
-            self.report.tell(&Event::Changed { leader: leader.clone(), leader_token, is_awaited });
-            self.tenure.see(leader);
-            self.workplace
-                .children
-                .queue_hook(self.occasion("change", self.tenure.token.is_some()));
-        }
-    }
-
-    /// An instance that does not want to wait gives up as soon as somebody else is known to lead.
-    fn look_for_rival(&mut self) {
-        self.input(Input::Rival(self.candidacy.rivals.has_rival()));
-        if self.settings.options.time.no_wait && self.candidacy.rivals.is_settled() {
-            self.input(Input::GiveUp);
-        }
     }
 
     /// Contends, unless nobody would find the leader's address on this host: then it waits for the link.
@@ -536,7 +442,7 @@ impl Supervisor {
     }
 
     fn on_checked(&mut self, kind: Kind, ok: bool) {
-        match self.health.checked(kind, self.machine.phase(), ok) {
+        match self.health.checked(kind, self.machine.phase(), ok, clock::moment()) {
             None => {}
             Some(Finding::Ready) => self.prepared(),
             Some(Finding::NotReady) => {

@@ -10,7 +10,7 @@ use rustix::{
     io::Errno,
     process::{
         Pid, PidfdFlags, Signal, WaitOptions, WaitStatus, kill_process, pidfd_open,
-        pidfd_send_signal, test_kill_process_group, wait,
+        pidfd_send_signal, test_kill_process, test_kill_process_group, wait,
     },
 };
 use tenure_command::process::{number_of, pid_of};
@@ -77,7 +77,17 @@ fn below(root: u32, all: &[Entry]) -> Vec<Entry> {
 
 /// The living descendants by name and number, a few of them.
 pub(crate) fn names(root: u32) -> Vec<String> {
-    let living = living(root, &[]).unwrap_or_default();
+    describe(&living(root, &[]).unwrap_or_default())
+}
+
+/// Like [`names`], for the descendants that this process is not permitted to signal.
+pub(crate) fn protected(root: u32) -> Vec<String> {
+    let mut living = living(root, &[]).unwrap_or_default();
+    living.retain(|entry| pid_of(entry.pid).map(test_kill_process) == Some(Err(Errno::PERM)));
+    describe(&living)
+}
+
+fn describe(living: &[Entry]) -> Vec<String> {
     let name = |entry: &Entry| {
         let name = fs::read_to_string(format!("/proc/{}/comm", entry.pid)).ok()?;
         Some(format!("{} ({})", name.trim_end(), entry.pid))

@@ -1,5 +1,7 @@
 //! `tenure campaign`: contend for an election, and lead until a signal.
 
+mod health;
+
 use std::{
     cell::Cell,
     time::{Duration, Instant},
@@ -32,6 +34,7 @@ use tenure_quorum::{
 };
 use tenure_serve::http::{Leads, Reach};
 
+use self::health::HealthArgs;
 use super::StopSignals;
 
 /// How long to wait for the store to learn of a resignation.
@@ -52,6 +55,7 @@ const SILENT: Duration = Duration::from_secs(2);
     &[
         ("tenure campaign billing", "with an id made of host, pid and a random part"),
         ("tenure campaign billing --id worker-7 --value 10.0.0.7:8080", ""),
+        ("tenure campaign web --check http://127.0.0.1:8080/healthz", "only while that is healthy"),
         ("tenure campaign billing --json", "one JSON object per event"),
         ("tenure campaign billing --ttl 300ms..5s", "a lease that adapts"),
         ("tenure campaign billing -u file:///var/lock/jobs", "among processes of this machine"),
@@ -67,7 +71,7 @@ const SILENT: Duration = Duration::from_secs(2);
 pub(crate) struct CampaignArgs {
     /// Name of the election
     election: ElectionName,
-    /// Name of this candidate, unique in the election [default: HOST-PID-CHANCE]
+    /// Name of this candidate, unique in the election [default: HOST-PID-RANDOM]
     #[arg(long, env = "TENURE_ID", value_name = "ID")]
     pub(crate) id: Option<CandidateId>,
     /// Text that observers see beside the leader's id [default: the id]
@@ -89,6 +93,8 @@ pub(crate) struct CampaignArgs {
     /// What to do when this candidate loses leadership
     #[arg(long, value_enum, value_name = "WHAT", default_value_t = OnLost::Standby)]
     on_lost: OnLost,
+    #[command(flatten)]
+    health: HealthArgs,
     #[command(flatten)]
     service: ServiceArgs,
     #[command(flatten)]
@@ -131,6 +137,8 @@ enum Event {
     Resigned { token: Token },
     /// The candidate may not contend for now.
     Refused { reason: String },
+    /// The health check failed this often in a row.
+    CheckFailed { failures: u32, reason: String },
 }
 
 /// What every line has.
@@ -176,7 +184,17 @@ pub(crate) async fn run(args: CampaignArgs, global: &Global, output: Output) -> 
     let queue = elector.capabilities().queue;
     let ttl = args.ttl.map_or_else(|| elector.ttl(), |lease| lease.first().get());
     let rests = place::store_url(global).and_then(store::rests);
-    let runner = Runner { args, id, output, queue, rests, ttl, leads, refused: Cell::new(false) };
+    let runner = Runner {
+        args,
+        id,
+        output,
+        queue,
+        rests,
+        ttl,
+        leads,
+        refused: Cell::new(false),
+        token: Cell::new(None),
+    };
     let exit = runner.contend(&elector, &mut stop).await;
     elector.close();
     exit
@@ -204,11 +222,20 @@ struct Runner {
     leads: Leads,
     /// A refusal that lasts is told once.
     refused: Cell<bool>,
+    /// The token of the current tenure.
+    token: Cell<Option<Token>>,
 }
 
 impl Runner {
     fn tell(&self, event: &Event) -> Outcome<()> {
         self.refused.set(matches!(event, Event::Refused { .. }));
+        match event {
+            Event::Elected { token } => self.token.set(Some(*token)),
+            Event::Handover { .. } | Event::Lost { .. } | Event::Resigned { .. } => {
+                self.token.set(None);
+            }
+            _ => {}
+        }
         let line = if self.output.json {
             let common =
                 Common { when: time::Stamp::now(), election: &self.args.election, id: &self.id };
@@ -244,6 +271,9 @@ impl Runner {
             Event::Lost { token, reason } => paint.bad(format!("lost token {token} ({reason})")),
             Event::Resigned { token } => format!("resigned (token {token})"),
             Event::Refused { reason } => paint.unsure(format!("refused for now: {reason}")),
+            Event::CheckFailed { reason, .. } => {
+                paint.unsure(format!("does not contend until the health check passes: {reason}"))
+            }
         };
         format!("{}  {what}", paint.dim(clock))
     }
@@ -251,14 +281,39 @@ impl Runner {
     async fn contend(&self, elector: &Elector, stop: &mut StopSignals) -> Outcome {
         let value = self.args.value.as_ref().map_or(self.id.as_str(), Value::as_str);
         self.tell(&Event::Campaigning)?;
+        let mut is_failure_known = false;
         loop {
+            let on_failure = |reason| {
+                let is_new = !std::mem::replace(&mut is_failure_known, true);
+                if is_new { self.tell(&Event::CheckFailed { failures: 1, reason }) } else { Ok(()) }
+            };
+            tokio::select! {
+                passed = self.args.health.passes(on_failure) => passed?,
+                name = stop.name() => return Ok(Exit::of_signal(name)),
+            }
+            is_failure_known = false;
             let campaign = elector
                 .campaign(self.args.election.as_str(), self.id.as_str())
                 .value(value)
                 .priority(self.args.priority)
                 .start()
                 .map_err(|error| failed(&error))?;
-            match self.lead(elector, campaign, stop).await? {
+            let sequel = {
+                // Dropping this future resigns, which must come after the event that says so.
+                let mut lead = std::pin::pin!(self.lead(elector, campaign, stop));
+                tokio::select! {
+                    sequel = &mut lead => sequel?,
+                    (failures, reason) = self.args.health.fails() => {
+                        is_failure_known = true;
+                        self.tell(&Event::CheckFailed { failures, reason })?;
+                        if let Some(token) = self.token.get() {
+                            self.tell(&Event::Resigned { token })?;
+                        }
+                        Sequel::Again
+                    }
+                }
+            };
+            match sequel {
                 Sequel::Leave(exit) => return Ok(exit),
                 Sequel::Again => {
                     tokio::select! {

@@ -135,7 +135,7 @@ mod tests {
           `tenure run` lost or handed over leadership, and
           had to kill the command.
           next: Let the command end at SIGTERM, or give it
-                longer: --stop-timeout.
+                longer: --drain-timeout, --stop-timeout.
         ");
     }
 }

@@ -14,7 +14,7 @@ use super::succession::Request;
 /// Ask the leader to step down in favour of the next in line
 ///
 /// The leader stops its work, hands over, and queues again. If it has not done so within --timeout,
-/// this command withdraws the request. After ctrl-C the request stays in force.
+/// this command withdraws the request; by default, it also waits for a service that is draining. After ctrl-C the request stays in force.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[

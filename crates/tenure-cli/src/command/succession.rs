@@ -14,6 +14,7 @@ use tenure_command::{
 use tenure_core::{
     CandidateId, ElectionName, Leader, Token, View,
     ledger::{Command, Outcome as Done},
+    work::ServiceState,
 };
 use tenure_quorum::client::Watch;
 
@@ -61,7 +62,6 @@ impl Request {
     /// Asks, and waits until the tenure has changed.
     pub(super) async fn carry_out(self, global: &Global) -> Outcome<Succession> {
         let asker = place::ask(global).await?;
-        let patience = global.timeout.unwrap_or(LONG_PATIENCE);
         asker.confirm().await?;
         if !self.is_eviction && asker.brief(&self.election).await?.line.paused {
             return Err(Failure::new(
@@ -76,7 +76,7 @@ impl Request {
         let before = first.sighting.view.leader().cloned();
         let begun = Instant::now();
         let interrupted = InterruptNotice { request: &self, output: global.output() };
-        let after = self.ask(&asker, &mut watch, patience).await;
+        let after = self.ask(&asker, &mut watch, global.timeout).await;
         // The command was not interrupted, so the notice must not speak.
         core::mem::forget(interrupted);
         let (after, took) = (after?, begun.elapsed());
@@ -87,16 +87,34 @@ impl Request {
         &self,
         asker: &Asker,
         watch: &mut Watch,
-        patience: Duration,
+        timeout: Option<Duration>,
     ) -> Outcome<Option<Leader>> {
         let token = match asker.command(self.command.clone()).await? {
             Done::Asked { token } => token,
             other => return Err(odd(&other)),
         };
-        match tokio::time::timeout(patience, self.changed(watch, token)).await {
-            Ok(after) => after,
-            Err(_) => self.give_up(asker, token, patience).await,
+        let step = timeout.unwrap_or(LONG_PATIENCE);
+        let mut waited = Duration::ZERO;
+        loop {
+            if let Ok(after) = tokio::time::timeout(step, self.changed(watch, token)).await {
+                return after;
+            }
+            waited += step;
+            if timeout.is_some() || !self.is_draining(asker, token).await {
+                return self.give_up(asker, token, waited).await;
+            }
         }
+    }
+
+    /// Whether the leader is stopping its command, which may take as long as its `--drain-timeout`.
+    async fn is_draining(&self, asker: &Asker, token: Token) -> bool {
+        let work = asker.brief(&self.election).await.ok().and_then(|detail| {
+            let leader = detail.line.sighting.view.leader()?;
+            detail.line.work.filter(|_| leader.token == token)
+        });
+        let service = work.and_then(|work| work.service);
+        service
+            .is_some_and(|status| status.token == token && status.state == ServiceState::Stopping)
     }
 
     /// Whether the tenure is over, and who leads now.

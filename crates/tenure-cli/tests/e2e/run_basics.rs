@@ -330,6 +330,25 @@ fn the_terminal_is_the_commands() {
     assert!(code == Some(0) && !shown.contains("once more"), "{code:?} {shown}");
 }
 
+#[test]
+fn ctrl_c_stops_a_service_instead_of_restarting_it() {
+    let listens = "until pgrep -g 0 -f __ea[r] >/dev/null; do sleep 0.02; done";
+    let service = |trap: &str| {
+        format!(
+            "run demo --forever --drain-timeout 1m -- \
+             sh -c '{trap} {listens}; echo up; while :; do sleep 0.02; done'"
+        )
+    };
+    for (trap, expected) in [("", 130), (r#"trap "exit 0" INT;"#, 0)] {
+        let (code, shown) = on_a_terminal(&service(trap), &[("up", "\u{3}")]);
+        assert!(code == Some(expected) && shown.contains("resigns"), "{code:?} {shown}");
+    }
+    // A second Ctrl-C ends a drain.
+    let draining = service(&format!(r#"trap "sleep 1; {listens}; echo draining" INT;"#));
+    let (code, shown) = on_a_terminal(&draining, &[("up", "\u{3}"), ("draining", "\u{3}")]);
+    assert_eq!(code, Some(137), "{shown}");
+}
+
 /// The shell lost its terminal to a job that ended in the background, and ended as well.
 #[test]
 fn a_wrapper_in_the_background_leaves_the_terminal_to_the_shell() {

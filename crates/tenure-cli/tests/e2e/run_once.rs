@@ -155,7 +155,7 @@ fn who_ends_before_the_command_begins_gives_the_slot_back_or_says_how_to_run_it(
     let said = killed.process.stderr();
     assert!(said.contains("nothing ran") && said.contains("--again"), "{said}");
     let undone = job(dir.path(), slot).expect(119);
-    assert!(undone.out.is_empty() && undone.err.contains("did not end well"), "{undone:?}");
+    assert!(undone.out.is_empty() && undone.err.contains("did not succeed"), "{undone:?}");
     assert_eq!(job(dir.path(), &format!("{slot} --again")).expect(0).out, "tick-1\n");
     assert_safe!(job(dir.path(), slot).expect(0).out.is_empty(), "the slot ran twice");
 }

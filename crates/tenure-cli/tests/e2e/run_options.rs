@@ -331,9 +331,9 @@ fn what_cannot_be_killed_in_time_raises_the_alarm() {
     assert!(runs, "the test wants a command that cannot be killed");
     assert_eq!(ended.event, "safety_alarm");
     assert_eq!(wrapper.exit_code(), 122);
-    // The kill was tried again and again, and told once.
-    let kills = journal.lines().iter().filter(|line| line.event == "child_killed").count();
-    assert_eq!(kills, 1);
+    // The kill was tried again and again, and its refusal was reported once.
+    let count = |event| journal.lines().iter().filter(|line| line.event == event).count();
+    assert_eq!([count("kill_refused"), count("child_killed")], [1, 0]);
 }
 
 #[test]

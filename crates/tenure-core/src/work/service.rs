@@ -21,7 +21,7 @@ pub enum ServiceState {
     Restarting,
     /// The command is being stopped.
     Stopping,
-    /// The command has exited, and the instance holds the election without it.
+    /// The command has exited, and will not be restarted.
     Exited,
 }
 

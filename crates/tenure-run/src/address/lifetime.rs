@@ -83,6 +83,7 @@ mod tests {
         Budget {
             ttl: Ttl::try_from(ttl).unwrap(),
             drift: Drift::default(),
+            drain_timeout: Duration::from_millis(300),
             stop_timeout: Duration::from_millis(300),
             stop_at_risk: Duration::from_millis(300),
             kill_margin: Duration::from_millis(100),

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tenure::{Campaign, Elector, Error, Leadership};
+use tenure::{Campaign, Elector, Error, Leadership, work::RunResult};
 use tenure_command::{
     error::{Exit, Failure},
     store,
@@ -23,6 +23,7 @@ use tokio::{
 use super::{
     lease::Lease,
     pause::tell_pauses,
+    reports::{Reporter, ServiceUpdates},
     words::{News, Order, Voice},
 };
 use crate::{
@@ -66,6 +67,7 @@ pub(super) struct Side {
     /// What was recorded when others were let go first.
     pub(super) yielded: Option<String>,
     pub(super) slate: Slate,
+    pub(super) updates: ServiceUpdates,
 }
 
 /// What became of the wait.
@@ -241,7 +243,8 @@ impl Side {
         self.leads.add(self.candidate.as_str(), leadership.lead());
         let leadership = Arc::new(leadership);
         self.lease.set(Some(Arc::clone(&leadership)));
-        match self.elected(&leadership).await {
+        let mut reporter = Reporter::start(leadership.lead(), &self.settings, self.updates.clone());
+        match self.elected(&leadership, &mut reporter).await {
             Ok(news) => self.voice.tell(news),
             Err(pause) => {
                 self.claim = None;
@@ -258,15 +261,20 @@ impl Side {
             tokio::select! {
                 biased;
                 order = orders.recv() => match order {
-                    Some(Order::Release { stay, idle }) => {
-                        // Before leadership goes: nobody else can take it meanwhile.
-                        match idle {
-                            true => self.give_back(&leadership).await,
-                            false => self.end(&leadership, false).await,
+                    Some(Order::Release { stay, idle, result }) => {
+                        // Before the release, so that nobody else can take the slot meanwhile.
+                        if idle {
+                            self.give_back(&leadership).await;
                         }
+                        let slot = self.taken.take();
+                        self.record_result(&leadership, &mut reporter, slot, result).await;
                         break stay;
                     }
-                    Some(Order::Done) => self.end(&leadership, true).await,
+                    Some(Order::Finished(result)) => {
+                        // After a failure, only the release says whether the slot is given back.
+                        let slot = self.taken.take_if(|_| result == RunResult::Succeeded);
+                        self.record_result(&leadership, &mut reporter, slot, result).await;
+                    }
                     Some(Order::Contend) => {}
                     // The supervisor ends without a word, and the process with it: the lease is to
                     // run out by itself. What comes after this would give it up.
@@ -282,6 +290,7 @@ impl Side {
                 }
             }
         };
+        reporter.flush().await;
         let asked = leadership.is_handover_asked();
         let resigns = !asked && leadership.check().is_ok();
         self.claim = None;
@@ -310,7 +319,11 @@ impl Side {
     }
 
     /// What comes before the command may know that it leads; or how long others may come first.
-    async fn elected(&mut self, leadership: &Leadership) -> Result<News, Duration> {
+    async fn elected(
+        &mut self,
+        leadership: &Leadership,
+        reporter: &mut Reporter,
+    ) -> Result<News, Duration> {
         let election = leadership.election().clone();
         let lock = match self.elector.lock_of(&election) {
             Ok(lock) => lock,
@@ -334,23 +347,29 @@ impl Side {
         self.is_elsewhere = false;
         self.taken = None;
         let elected = News::Elected(election, leadership.token(), lock);
-        let Some(work) = &self.settings.work else { return Ok(elected) };
+        let Some(work) = &self.settings.work else {
+            return Ok(self.start_run(leadership, reporter, "", 1).await.unwrap_or(elected));
+        };
+        let own_slot = work.shown.clone();
         // In an earlier tenure, and its work is not done.
         let taken_by = self.slate.slot_taken_by();
         let has_taken = taken_by.is_some();
-        let found = slots::take(leadership, work, &self.by, &self.slate, &mut self.yielded).await;
+        let found =
+            slots::take(&self.elector, leadership, work, &self.by, &self.slate, &mut self.yielded)
+                .await;
         Ok(match found {
             Ok(SlotState::Later(pause)) => return Err(pause),
             Ok(SlotState::Ours(mine)) => {
-                self.taken = Some(mine);
-                elected
+                self.taken = Some(mine.clone());
+                let failed = self.start_run(leadership, reporter, &mine.label, mine.attempt).await;
+                failed.unwrap_or(elected)
             }
             // A user who asks for it by hand knows of the first time.
             Ok(SlotState::Done(known) | SlotState::Undone(known) | SlotState::Passed(known))
                 if self.settings.options.who.again =>
             {
                 self.voice.tell(News::TakenBefore(known));
-                elected
+                self.start_run(leadership, reporter, own_slot.as_str(), 1).await.unwrap_or(elected)
             }
             Ok(found) => {
                 let own = matches!(&found, SlotState::Undone(known) if taken_by == Some(known.slot.token));
@@ -371,12 +390,52 @@ impl Side {
         })
     }
 
-    /// What became of the work, for those that wait for it or come later.
-    async fn end(&mut self, leadership: &Leadership, is_done: bool) {
-        let Some(mine) = self.taken.take() else { return };
-        let said = tokio::time::timeout(FAREWELL, mine.end(leadership, is_done)).await;
-        if let Err(why) = said.unwrap_or_else(|_| Err(String::from("the store gives no answer"))) {
-            tracing::info!(%why, is_done, "tenure could not record how the slot's work ended");
+    /// Records the start of a run. Returns a failure if the run must not start: only the record
+    /// bounds the number of attempts, so a retry needs it.
+    async fn start_run(
+        &mut self,
+        leadership: &Leadership,
+        reporter: &mut Reporter,
+        slot: &str,
+        attempt: u16,
+    ) -> Option<News> {
+        match reporter.start_run(slot, attempt).await {
+            Ok(()) => {}
+            Err(reason) if attempt == 1 => self.voice.tell(News::NotRecorded(reason)),
+            Err(reason) => {
+                let taken = self.taken.take();
+                self.record_result(leadership, reporter, taken, RunResult::Lost).await;
+                return Some(News::Failed(Failure::new(
+                    Exit::Unavailable,
+                    format!("attempt {attempt} could not be recorded, and was not started"),
+                    reason,
+                    "start it again when that is fixed, or run it by hand with --again",
+                )));
+            }
+        }
+        self.voice.tell(News::Attempt(attempt));
+        None
+    }
+
+    /// Records the result of a run, and of its slot for the instances that wait or come later.
+    async fn record_result(
+        &self,
+        leadership: &Leadership,
+        reporter: &mut Reporter,
+        slot: Option<OwnSlot>,
+        result: RunResult,
+    ) {
+        let end_slot = async {
+            let ended = slot?.end(leadership, result == RunResult::Succeeded);
+            let ended = tokio::time::timeout(FAREWELL, ended).await;
+            ended.unwrap_or_else(|_| Err(String::from("the store did not respond"))).err()
+        };
+        let (slot_error, run) = tokio::join!(end_slot, reporter.finish_run(result));
+        if let Some(why) = slot_error {
+            tracing::info!(%why, %result, "could not record the result of the slot");
+        }
+        if let Err(reason) = run {
+            self.voice.tell(News::NotRecorded(reason));
         }
     }
 

@@ -9,7 +9,7 @@ use std::{
 
 use rustix::event::{EventfdFlags, eventfd};
 use tenure_command::error::Failure;
-use tenure_core::{ElectionName, Sighting, Token};
+use tenure_core::{ElectionName, Sighting, Token, work::RunResult};
 use tokio::{sync::mpsc::UnboundedSender, task::JoinHandle};
 
 use crate::slots::{SlotHolder, SlotState};
@@ -32,6 +32,10 @@ pub(crate) enum News {
     Waiting(u32, bool),
     /// This process leads. Whatever keeps the hold alive beyond its death comes along.
     Elected(ElectionName, Token, Option<OwnedFd>),
+    /// The run of the tenure that follows is this attempt at its slot.
+    Attempt(u16),
+    /// The start or the result of a run could not be recorded, for this reason.
+    NotRecorded(String),
     /// There is nothing to do: the slot was taken before, or a later one. Whether this very instance took
     /// it, in a tenure that it lost.
     Slot(SlotState, bool),
@@ -64,13 +68,14 @@ pub(crate) enum News {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Order {
     Contend,
-    /// The work of the slot that was taken is done.
-    Done,
+    /// The command of a job has exited by itself.
+    Finished(RunResult),
     /// The work has stopped. Keep the place in the queue if `stay`. When nothing was started, the
     /// slot that was taken is for somebody else.
     Release {
         stay: bool,
         idle: bool,
+        result: RunResult,
     },
 }
 

@@ -18,9 +18,11 @@ impl Machine {
         let risk = self.deadline.filter(|_| self.leads() && self.phase != Phase::Renewing);
         let risk = risk.map(|at| self.rules.budget.soft_at(at));
         let own = match self.phase {
-            Phase::Promoting { until } | Phase::Delaying { until } | Phase::Resting { until } => {
-                Some(until)
-            }
+            Phase::Promoting { until }
+            | Phase::Delaying { until }
+            | Phase::Resting { until }
+            | Phase::BackingOff { until } => Some(until),
+            Phase::Running => self.time_limit(),
             Phase::Preparing | Phase::Contending => self.rules.wait.map(|wait| self.began + wait),
             Phase::Stopping { .. } | Phase::Demoting { .. } => Some(self.kill_due()),
             _ => None,
@@ -41,6 +43,10 @@ impl Machine {
         self.deadline.filter(|_| self.begun)
     }
 
+    fn time_limit(&self) -> Option<Moment> {
+        self.rules.time_limit.map(|limit| self.started + limit)
+    }
+
     pub(super) fn kill_due(&self) -> Moment {
         let again = KILL_AGAIN * 2u32.pow(self.strikes.saturating_sub(1).min(7));
         self.struck.map_or_else(|| self.kill_at(), |at| at + again.min(KILL_SLOWLY))
@@ -48,8 +54,7 @@ impl Machine {
 
     pub(super) fn kill_at(&self) -> Moment {
         let asked = match self.phase {
-            Phase::Stopping { asked } => Some(asked + self.rules.budget.stop_timeout),
-            Phase::Demoting { until } => Some(until),
+            Phase::Stopping { until } | Phase::Demoting { until } => Some(until),
             _ => None,
         };
         let lease = self.at_stake().map(|at| self.rules.budget.kill_at(at));
@@ -78,6 +83,13 @@ impl Machine {
             }
             Phase::Promoting { until } if now >= until => self.stop(Cause::PromoteFailed, now),
             Phase::Delaying { until } | Phase::Resting { until } if now >= until => self.start(now),
+            Phase::Running if self.time_limit().is_some_and(|limit| now >= limit) => {
+                self.stop(Cause::TimeLimit, now);
+            }
+            Phase::BackingOff { until } if now >= until => {
+                self.began = now;
+                self.prepare();
+            }
             Phase::Stopping { .. } | Phase::Demoting { .. } if self.tree => {
                 if now >= self.kill_due() {
                     self.kill(now);

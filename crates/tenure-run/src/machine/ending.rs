@@ -1,7 +1,11 @@
 //! Why things end, and with which exit code.
 
+pub(crate) use tenure_core::work::ExitStatus as End;
+
 use super::Machine;
 
+/// The command was stopped at `--time-limit`.
+pub(crate) const TIME_LIMIT: u8 = 118;
 /// The slot of `--once-per` comes before one that was taken: it was perhaps never run.
 pub(crate) const PASSED: u8 = 119;
 /// Leadership was lost, and the command had stopped in time.
@@ -15,30 +19,15 @@ pub(crate) const UNKNOWN: u8 = 123;
 /// Tenure itself failed.
 pub(crate) const FAILED: u8 = 125;
 
-/// How a process ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum End {
-    /// With this exit code.
-    Code(u8),
-    /// By this signal.
-    Signal(u8),
-}
-
-impl End {
-    /// As shells put it.
-    pub(crate) fn code(self) -> u8 {
-        match self {
-            Self::Code(code) => code,
-            Self::Signal(signal) => 128 | signal,
-        }
-    }
-}
-
 /// Why a tenure, or the wait for it, ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cause {
     /// The command has ended.
     Exited,
+    /// The command keeps exiting soon after its start.
+    CrashLoop,
+    /// The command has run for longer than `--time-limit`.
+    TimeLimit,
     /// The command could not be started; with [`LOST`] because too little was left of the lease.
     StartFailed(u8),
     /// A signal asked for it.
@@ -77,6 +66,11 @@ impl Cause {
         matches!(self, Self::Lost | Self::AtRisk | Self::StartFailed(LOST))
     }
 
+    /// Whether the command gets `--drain-timeout` to stop: nothing is wrong with it or the lease.
+    pub(crate) fn is_orderly(self) -> bool {
+        matches!(self, Self::Signal(_) | Self::Handover | Self::TimeLimit)
+    }
+
     /// What people are told when an instance ends although its command had not, and nobody had asked
     /// this process to.
     pub(crate) fn ends_early(self) -> Option<&'static str> {
@@ -84,6 +78,7 @@ impl Cause {
             Self::Lost | Self::AtRisk | Self::StartFailed(LOST) => "leadership was lost",
             Self::Handover => "leadership was handed over",
             Self::CheckFailed => "the health check failed",
+            Self::TimeLimit => "the command ran for longer than --time-limit",
             Self::AddressLost => "this host lost the leader's address",
             _ => return None,
         })
@@ -93,6 +88,8 @@ impl Cause {
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Exited => "exited",
+            Self::CrashLoop => "crash_loop",
+            Self::TimeLimit => "time_limit",
             Self::StartFailed(_) => "start_failed",
             Self::Signal(_) => "signal",
             Self::FrontGone => "front_gone",
@@ -125,10 +122,17 @@ impl Machine {
     }
 
     pub(super) fn verdict(&self) -> Verdict {
+        if self.steps_aside() { Verdict::Again } else { self.final_verdict() }
+    }
+
+    /// What follows if the work is not tried again.
+    pub(super) fn final_verdict(&self) -> Verdict {
         if self.alarmed {
             return Verdict::Exit(ALARM);
         }
         let command = self.end.map(End::code);
+        // An instance whose own attempt failed does not claim that nothing ran.
+        let not_run = |code| Verdict::Exit(self.failed_attempt.unwrap_or(code));
         match self.ends_for() {
             Some(Cause::Signal(signal)) => {
                 // No signal has a number above 64.
@@ -138,13 +142,17 @@ impl Machine {
             // Nothing was begun, so the wait goes on.
             Some(Cause::Lost) if !self.begun => Verdict::Again,
             Some(Cause::NothingToDo) => Verdict::Exit(0),
-            Some(Cause::SlotLost) => Verdict::Exit(self.loss_code()),
-            Some(Cause::SlotPassed) => Verdict::Exit(PASSED),
+            Some(Cause::SlotLost) => not_run(self.loss_code()),
+            Some(Cause::SlotPassed) => not_run(PASSED),
             Some(Cause::Exited) => Verdict::Exit(command.unwrap_or(0)),
             Some(Cause::StartFailed(LOST)) => self.after_loss(),
             Some(Cause::StartFailed(code)) => Verdict::Exit(code),
-            Some(Cause::TimedOut) => Verdict::Exit(self.rules.timeout_code),
-            Some(Cause::Unknown) => Verdict::Exit(UNKNOWN),
+            Some(Cause::TimedOut) => not_run(self.rules.timeout_code),
+            Some(Cause::Unknown) => not_run(UNKNOWN),
+            Some(Cause::TimeLimit) => Verdict::Exit(TIME_LIMIT),
+            Some(Cause::CrashLoop) => {
+                Verdict::Exit(command.filter(|code| *code != 0).unwrap_or(FAILED))
+            }
             Some(Cause::PromoteFailed | Cause::Failed | Cause::FrontGone) | None => {
                 Verdict::Exit(FAILED)
             }

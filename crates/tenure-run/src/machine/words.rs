@@ -26,10 +26,15 @@ pub(crate) struct Rules {
     pub(crate) lost_code: Option<u8>,
     /// Signals that are passed on to the command.
     pub(crate) forward: Vec<i32>,
-    /// A second request to end is one to hurry. Not for the holder of a partition: what is
-    /// sent to a whole group reaches it, and once more from its parent, which hurries it in its own
-    /// way.
-    pub(crate) hurries: bool,
+    /// Minimum and maximum delay before a restart or another attempt.
+    pub(crate) backoff: (Duration, Duration),
+    /// Stop a command that has run for this long.
+    pub(crate) time_limit: Option<Duration>,
+    /// `--forever`: a promote hook that fails does not end this instance.
+    pub(crate) is_forever: bool,
+    /// This instance holds one partition. A second stop signal does not hurry it: a signal to the
+    /// whole process group reaches it twice, once through its parent.
+    pub(crate) is_partition: bool,
     /// A hang-up ends an instance that only waits: the terminal is gone.
     pub(crate) hang_up_ends_waiting: bool,
     /// There is a hook to run before the command starts.
@@ -49,8 +54,8 @@ pub(crate) struct Rules {
 pub(crate) enum OnExit {
     /// Give leadership up, and end with the command's exit code.
     Resign,
-    /// Start it again after a pause that doubles.
-    Restart { first: Duration, longest: Duration, at_most: Option<u32> },
+    /// Restart it with backoff, at most this often in one tenure.
+    Restart { max_restarts: Option<u32> },
     /// Stay the leader without it.
     Hold,
 }
@@ -60,6 +65,8 @@ pub(crate) enum OnExit {
 pub(crate) enum Input {
     /// Nothing stands in the way of contending.
     Prepared,
+    /// Whether the slot may be run again if the coming run does not succeed.
+    AttemptsLeft(bool),
     /// This process leads until then.
     Elected(Moment),
     /// A renewal was acknowledged.
@@ -94,6 +101,8 @@ pub(crate) enum Input {
     TreeEmpty,
     /// A signal came for the command.
     Signal(i32),
+    /// Ctrl-C was pressed while the command had the terminal, so it has received SIGINT.
+    Interrupted,
     /// The signal came again: the user does not want to wait.
     Hurry(i32),
     /// The health check failed too often.
@@ -157,12 +166,14 @@ pub(crate) enum Phase {
     Resting { until: Moment },
     /// Leading without the command.
     Holding,
-    /// Everything is being stopped.
-    Stopping { asked: Moment },
+    /// Everything is being stopped, and is killed at `until` or before the lease ends.
+    Stopping { until: Moment },
     /// The hook after the command runs.
     Demoting { until: Moment },
     /// Leadership, or the place in the queue, is being given up.
     Releasing,
+    /// Out of the queue after a failure, so that another instance can try.
+    BackingOff { until: Moment },
     /// The end.
     Over,
 }

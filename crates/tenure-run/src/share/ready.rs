@@ -52,6 +52,8 @@ async fn succeeds(settings: &Settings, id: &CandidateId, check: &Hook, until: In
         leader: None,
         previous: None,
         reason: None,
+        attempt: None,
+        exit_code: None,
     };
     let ground = (None, signals::blocked_now());
     let command = children::hook_command(settings, id, check, &occasion, ground);

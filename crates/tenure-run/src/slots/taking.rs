@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure::{Elector, Error, Leadership, Slot, Taken};
+use tenure::{Elector, Error, Leadership, Slot, Taken, work::Job};
 use tenure_core::{ElectionName, Token, Value, backend::StoreError};
 use tenure_quorum::clock;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -92,9 +92,15 @@ impl From<Error> for SlotError {
     }
 }
 
-/// What can still be said of a slot that was taken.
+/// A slot that this tenure has taken.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct OwnSlot(Texts);
+pub(crate) struct OwnSlot {
+    texts: Texts,
+    /// The slot's name in run records.
+    pub(crate) label: String,
+    /// The attempt at this slot, from 1.
+    pub(crate) attempt: u16,
+}
 
 impl OwnSlot {
     /// Nothing was started: what counts then is what was recorded before.
@@ -102,7 +108,7 @@ impl OwnSlot {
     /// # Errors
     /// When the store does not say so: the slot may stay taken.
     pub(crate) async fn give_back(self, leadership: &Leadership) -> Result<(), String> {
-        record(leadership, &self.0.back).await
+        record(leadership, &self.texts.back).await
     }
 
     /// Whether the work was done, for those that wait for it, or come later.
@@ -110,7 +116,7 @@ impl OwnSlot {
     /// # Errors
     /// When the store does not say so: then they take it for undone.
     pub(crate) async fn end(self, leadership: &Leadership, is_done: bool) -> Result<(), String> {
-        record(leadership, if is_done { &self.0.done } else { &self.0.undone }).await
+        record(leadership, if is_done { &self.texts.done } else { &self.texts.undone }).await
     }
 }
 
@@ -136,10 +142,25 @@ pub(crate) async fn done_before(
     if !matches!(Record::read(text).fate, Fate::Done | Fate::Undone) {
         return None;
     }
-    match work.decide(Some(text), Token::default(), clock::wall(), "") {
+    let answer = work.decide(Some(text), Token::default(), clock::wall(), "");
+    if work.may_retry(&answer, Record::read(text)) {
+        let job = runs(elector, election).await.ok()?;
+        if work.next_attempt(Record::read(text), job.as_ref()).is_some() {
+            return None;
+        }
+    }
+    match answer {
         Answer::Done => Some(SlotState::Done(known)),
         Answer::Undone => Some(SlotState::Undone(known)),
         _ => None,
+    }
+}
+
+/// The job's run records. An unreadable record counts as none: it must not block the job.
+async fn runs(elector: &Elector, election: &ElectionName) -> Result<Option<Job>, Error> {
+    match elector.job(election.as_str()).await {
+        Err(Error::Work(StoreError::Refused { .. })) => Ok(None),
+        result => result,
     }
 }
 
@@ -174,6 +195,7 @@ pub(crate) async fn let_others_go_first(
 /// # Errors
 /// When the store does not say so.
 pub(crate) async fn take(
+    elector: &Elector,
     leadership: &Leadership,
     work: &Work,
     by: &str,
@@ -190,10 +212,27 @@ pub(crate) async fn take(
         let recorded = before.map(|slot| slot.name.as_str()).filter(|text| *text != NOTHING);
         let known = |found: fn(SlotHolder) -> SlotState| before.map(SlotHolder::of).map(found);
         let now = clock::wall();
-        let found = match work.decide(recorded, leadership.token(), now, by) {
+        let mut answer = work.decide(recorded, leadership.token(), now, by);
+        let mut attempt = 1;
+        // This instance may have finished the work, and lost its tenure before it could say so.
+        let is_own_success = before.is_some_and(|slot| slate.slot_done_by() == Some(slot.token));
+        if let Some(last) = recorded.map(Record::read)
+            && work.may_retry(&answer, last)
+            && !is_own_success
+        {
+            let job = runs(elector, leadership.election()).await;
+            let job = job.map_err(|error| SlotError::unasked(&error))?;
+            if let Some(next) = work.next_attempt(last, job.as_ref()) {
+                attempt = next;
+                let texts = Texts::new(recorded, leadership.token(), ("", last.meaning), by);
+                answer = Answer::Take(texts);
+            }
+        }
+        let found = match answer {
             Answer::Take(texts) => {
                 let text = recorded.unwrap_or_default();
                 if let Some(pause) = work.yields(recorded, now)
+                    && attempt == 1
                     && yielded.as_deref() != Some(text)
                 {
                     *yielded = Some(text.to_owned());
@@ -203,7 +242,8 @@ pub(crate) async fn take(
                 slate.take_slot(leadership.token());
                 asked = leadership.take(&texts.begun).await?;
                 if asked == Taken::Ours {
-                    return Ok(SlotState::Ours(OwnSlot(texts)));
+                    let label = work.label(Record::read(&texts.begun).meaning);
+                    return Ok(SlotState::Ours(OwnSlot { texts, label, attempt }));
                 }
                 continue;
             }
@@ -235,7 +275,7 @@ async fn settled(
     let texts = Texts::new(Some(recorded), leadership.token(), ("", last.meaning), last.by);
     // This instance did it, and lost its tenure before it could say so.
     let is_done = slate.slot_done_by() == Some(known.slot.token);
-    if let Err(why) = OwnSlot(texts).end(leadership, is_done).await {
+    if let Err(why) = record(leadership, if is_done { &texts.done } else { &texts.undone }).await {
         tracing::info!(%why, "tenure could not record how the slot's work ended");
     }
     if is_done { SlotState::Done(known) } else { SlotState::Undone(known) }

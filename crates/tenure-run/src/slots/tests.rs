@@ -84,6 +84,7 @@ fn names_are_in_the_order_that_people_mean() {
         ["v1.9.0", "v1.10.0", "v1.11.0", "v2.0.0"],
         ["31.12.2026", "101.1", "102.1", "1000"],
         ["2026-12-17", "2026-12-18", "2027-01-01", "10000-01-01"],
+        ["v2.0.0-beta", "v2.0.0-rc1", "v2.0.0", "v2.0.1-rc1"],
         ["a", "a9", "a10", "b1"],
         ["v1", "v1 \"b\"", "v1 c", "v1.2"],
     ] {
@@ -95,7 +96,6 @@ fn names_are_in_the_order_that_people_mean() {
         // Never in silence: this one was perhaps never run.
         assert_eq!(store.named(names[1]), Answer::Passed);
     }
-    assert_eq!(natural("a01", "a1"), "a01".cmp("a1"), "two names are never one");
     let long = "x".repeat(Value::MAX_BYTES);
     assert!(matches!(Store::default().named(&long), Answer::Take(texts) if texts.begun == long));
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tenure_command::args;
 use tenure_core::Value;
 
-use super::Zone;
+use super::{Zone, name};
 
 /// Lengths of time as people, cron and systemd say them.
 const WORDS: [(&str, &str); 11] = [
@@ -73,13 +73,17 @@ pub(crate) fn once_per(text: &str) -> Result<OncePer, String> {
             false => Ok(OncePer::Period(length, zone)),
         };
     }
+    if text.parse::<u32>().is_ok() && lacks_unit(text) {
+        return Err(format!("{text:?} needs a unit, such as {text}h; as a name, write v{text}"));
+    }
     if text.starts_with('@') || comes_again(length) || lacks_unit(text) {
         return Err(format!(
-            "{text:?} is no length of time, and as a name it would be done once and never again: give one \
-             like 30m, 1h, 1d or 1w (when it starts is up to cron), or a name that is another one each \
-             time, like $(date +%F) or $(date +%Y-%m)"
+            "{text:?} is not a duration, and as a name it would run once and never again: give a \
+             duration such as 30m, 1h, 1d or 1w (cron decides when the job starts), or a name that \
+             changes, such as the output of `date +%Y-%m`"
         ));
     }
+    name::check(text, |prefix| !is_time_of_day(prefix) && period(prefix).is_some())?;
     match Value::new(text) {
         Ok(name) if !text.is_empty() => Ok(OncePer::Name(name)),
         Ok(_) => Err(String::from("a slot needs a name, like 2026-11-21, or a length, like 1h")),

@@ -8,10 +8,12 @@ use tenure_command::{
     error::{Failure, Outcome},
     runtime::block_on,
 };
-use tenure_core::{CandidateId, Sighting};
+use tenure_core::{CandidateId, Sighting, View, work::ServiceStatus};
+use tenure_serve::http::Leads;
+use tokio::sync::watch;
 
 use crate::{
-    contest::{self, Bell, Lease, News, Order, Orders, Voice},
+    contest::{self, Bell, Lease, News, Order, Orders, Shared, Voice},
     http::{self, SharedStatus},
     report::Event,
     rivals::Rivals,
@@ -28,6 +30,10 @@ pub(super) struct Candidacy {
     orders: Orders,
     pub(super) rivals: Rivals,
     pub(super) is_connected: bool,
+    /// False while the store does not say who leads.
+    pub(super) knows_leader: bool,
+    leads: Leads,
+    service: watch::Sender<Option<ServiceStatus>>,
     contends_when_connected: bool,
     /// Why the quorum lacks the vote of this process.
     pub(super) no_vote: Option<String>,
@@ -51,16 +57,20 @@ impl Candidacy {
         let (tell, news) = mpsc::channel();
         let (orders, ordered) = tokio::sync::mpsc::unbounded_channel();
         let voice = Voice { news: tell, bell: bell.clone() };
-        let side = (settings.clone(), id.clone(), lease.clone());
+        let (service, updates) = watch::channel(None);
+        let leads = Leads::default();
+        leads.set_work(None, false);
+        let shared = Shared { lease: lease.clone(), leads: leads.clone(), updates };
+        let side = (settings.clone(), id.clone());
         let talk = move || {
-            let (settings, id, lease) = side;
+            let (settings, id) = side;
             let outcome = block_on(async {
                 // Also while it connects: until then the answer is that it is not ready.
                 if let Some(listener) = listener {
                     http::start(listener, status);
                 }
                 voice.tell_when_late(News::Late { contends: false });
-                contest::serve(settings, id, (lease, web), voice.clone(), slate, ordered).await;
+                contest::serve(settings, id, shared, web, voice.clone(), slate, ordered).await;
                 Ok(())
             });
             if let Err(failure) = outcome {
@@ -76,6 +86,9 @@ impl Candidacy {
             orders,
             rivals: Rivals::new(id.clone(), settings.options.who.slots > 1),
             is_connected: false,
+            knows_leader: true,
+            leads,
+            service,
             contends_when_connected: false,
             no_vote: None,
             failure: None,
@@ -99,6 +112,20 @@ impl Candidacy {
     /// Gives an order; says whether the thread is there to hear it.
     pub(super) fn order(&self, order: Order) -> bool {
         self.orders.send(order).is_ok()
+    }
+
+    /// Publishes the state of the work if `next` returns a new one, and returns the latest.
+    pub(super) fn publish_service(
+        &self,
+        is_serving: bool,
+        next: impl FnOnce(Option<&ServiceStatus>) -> Option<ServiceStatus>,
+    ) -> Option<ServiceStatus> {
+        self.service.send_if_modified(|status| {
+            next(status.as_ref()).map(|next| *status = Some(next)).is_some()
+        });
+        let latest = self.service.borrow().clone();
+        self.leads.set_work(latest.clone(), is_serving);
+        latest
     }
 
     /// A campaign begins; says whether it can be ordered now.
@@ -127,6 +154,7 @@ impl Candidacy {
 
     /// The store says who leads, or why it does not know.
     pub(super) fn see(&mut self, sighting: &Sighting) -> Option<Event> {
+        self.knows_leader = sighting.view != View::Unknown;
         self.rivals.see(sighting);
         self.rivals.can_explain().then(|| self.silence())
     }

@@ -20,6 +20,12 @@ pub(super) struct Tenure {
     pub(super) loss: Option<&'static str>,
     /// The tenure has taken a slot, and not begun with its work.
     pub(super) is_idle: bool,
+    /// The attempt at the slot.
+    pub(super) attempt: Option<u16>,
+    /// The result of the command has been passed on.
+    pub(super) is_finished: bool,
+    /// A refused signal has been reported.
+    pub(super) is_refusal_reported: bool,
     /// How often the command was started again, as far as people know.
     restarts: u32,
     /// Who was seen to lead last, and who before.
@@ -31,12 +37,26 @@ impl Tenure {
     /// Before the first one.
     pub(super) fn none(id: CandidateId, election: ElectionName) -> Self {
         let (token, loss, leader, previous) = (None, None, None, None);
-        Self { id, election, token, loss, is_idle: false, restarts: 0, leader, previous }
+        Self {
+            id,
+            election,
+            token,
+            loss,
+            is_idle: false,
+            attempt: None,
+            is_finished: false,
+            is_refusal_reported: false,
+            restarts: 0,
+            leader,
+            previous,
+        }
     }
 
     pub(super) fn begin(&mut self, election: ElectionName, token: Token, has_slot: bool) {
         (self.election, self.token, self.loss) = (election, Some(token), None);
         self.is_idle = has_slot;
+        self.is_finished = false;
+        self.is_refusal_reported = false;
     }
 
     /// Ends the tenure; says whether nothing was started in it. An instance that gives up waiting
@@ -54,7 +74,7 @@ impl Tenure {
         }
     }
 
-    /// A command that fails at once may be started again for ever, and keep all others waiting.
+    /// The event for a restart that was not reported yet.
     pub(super) fn restart(&mut self, machine: &Machine) -> Option<Event> {
         let (restarts, pause) = machine.rests();
         let is_news = std::mem::replace(&mut self.restarts, restarts) != restarts && restarts > 0;
@@ -78,6 +98,8 @@ impl Tenure {
             leader: self.leader.clone(),
             previous: last.or(self.previous.as_ref()).cloned(),
             reason: self.loss.or(why.map(Cause::as_str)),
+            attempt: self.attempt,
+            exit_code: None,
         }
     }
 }

@@ -46,6 +46,7 @@ pub(super) fn why_early(settings: &Settings, why: Cause, code: u8) -> Option<Str
     let next = match code {
         // What the alarm says of itself is enough.
         ALARM => return None,
+        _ if why == Cause::TimeLimit => "",
         // The slot was given back.
         _ if settings.work.is_some() && why == Cause::StartFailed(LOST) => "; start it again",
         _ if settings.work.is_some() => {
@@ -63,11 +64,14 @@ pub(super) fn of_slot(settings: &Settings, found: &SlotState, own: bool) -> Opti
     let (work, known) = (settings.work.as_ref()?, found.known()?);
     let (told, slot, slot_token) =
         (work.tell(known), known.slot.name.to_string(), known.slot.token);
+    let is_constant = work.is_constant();
     Some(match found {
         SlotState::Done(_) => {
-            (Event::SlotTaken { slot, slot_token, own, told }, Input::NothingToDo)
+            (Event::SlotTaken { slot, slot_token, own, is_constant, told }, Input::NothingToDo)
         }
-        _ if own => (Event::SlotTaken { slot, slot_token, own, told }, Input::SlotLost),
+        _ if own => {
+            (Event::SlotTaken { slot, slot_token, own, is_constant, told }, Input::SlotLost)
+        }
         SlotState::Undone(_) => (Event::SlotUndone { slot, slot_token, told }, Input::SlotPassed),
         _ => {
             let (later, is_stuck) = (slot, matches!(found, SlotState::Stuck(_)));

@@ -6,7 +6,7 @@ use std::{
 };
 
 use tenure::{Elector, Lead};
-use tenure_core::{ElectionName, Token};
+use tenure_core::{ElectionName, Token, work::ServiceStatus};
 use tenure_quorum::wire::Times;
 
 /// One election that this process leads now.
@@ -38,6 +38,14 @@ impl OwnTenure {
 pub struct Leads {
     held: Arc<Mutex<Vec<(String, Lead)>>>,
     renewals: Arc<Mutex<Times>>,
+    work: Arc<Mutex<OwnWork>>,
+}
+
+/// The command that `tenure run` supervises.
+#[derive(Debug, Default)]
+struct OwnWork {
+    status: Option<ServiceStatus>,
+    is_down: bool,
 }
 
 impl Leads {
@@ -46,6 +54,24 @@ impl Leads {
         let mut all = self.held.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|(_, lead)| lead.check().is_ok());
         all.push((candidate.to_owned(), lead));
+    }
+
+    /// Sets the state of this process's command. Unless it is serving, `/leader` answers 503.
+    pub fn set_work(&self, status: Option<ServiceStatus>, is_serving: bool) {
+        let mut work = self.work.lock().unwrap_or_else(PoisonError::into_inner);
+        *work = OwnWork { status, is_down: !is_serving };
+    }
+
+    /// The state of this process's command in its current tenure, or in the last one.
+    #[must_use]
+    pub fn service(&self) -> Option<ServiceStatus> {
+        self.work.lock().unwrap_or_else(PoisonError::into_inner).status.clone()
+    }
+
+    /// Whether this process holds the tenure with this token, and its command is not running.
+    pub(crate) fn is_down(&self, token: Token) -> bool {
+        let is_down = self.work.lock().unwrap_or_else(PoisonError::into_inner).is_down;
+        is_down && self.held().iter().any(|held| held.token == token)
     }
 
     /// Counts from now on how long the renewals of this elector take. Needs a runtime.

@@ -1,5 +1,6 @@
 //! What happens to hosts and to the network between them, with hosts of their own.
 
+mod attempts;
 mod defaults;
 mod faults;
 mod members;

@@ -119,7 +119,10 @@ fn set_up(machines: &Machines, hosts: &[&str], other_settings: Option<&str>) -> 
     let mut service = step(SERVICE);
     save_on_each(service.file("/etc/tenure/run/web"));
     type_on_each(service.typed());
-    save_on_each(step(JOB).file("/etc/cron.d/nightly"));
+    let mut job = step(JOB);
+    save_on_each(job.file("/etc/cron.d/nightly"));
+    // Its command is typed after the night.
+    job.typed();
     service.typed()
 }
 
@@ -136,6 +139,10 @@ fn one_host_does_the_nightly_job_and_none_sends_mail(machines: &Machines) {
     let night = |line: &&str| line.starts_with("nightly ") || line.starts_with("mail: ");
     assert_safe!(log.matches("nightly ran").count() <= 1, "the job ran twice: {log}");
     assert_eq!(log.lines().filter(night).collect::<Vec<_>>(), ["nightly ran"]);
+    let mut job = step(JOB);
+    job.file("/etc/cron.d/nightly");
+    let runs = machines.typed("host2", job.typed());
+    assert!(runs.contains("succeeded") && runs.contains("host"), "{runs}");
 }
 
 fn prometheus_has_metrics_and_alerts(machines: &Machines) {
@@ -146,7 +153,9 @@ fn prometheus_has_metrics_and_alerts(machines: &Machines) {
     machines.typed("prometheus", metrics.typed());
     prometheus_sees(machines, 3);
     let rules = machines.typed("prometheus", "curl -fs localhost:9090/api/v1/rules");
-    assert!(rules.contains("ElectionLeaderless"), "{rules}");
+    for alert in ["ElectionLeaderless", "JobFailed", "JobOverdue"] {
+        assert!(rules.contains(alert), "{rules}");
+    }
     assert!(machines.sh("prometheus", "curl -fs http://10.0.0.1:7480/metrics").is_err());
 }
 

@@ -126,13 +126,23 @@ impl Witness {
         )
     }
 
+    /// Two commands never ran at once.
+    #[track_caller]
+    pub(crate) fn saw_no_overlap(&self) {
+        let overlaps = self.read("overlaps");
+        assert_safe!(overlaps.is_empty(), "these started while another one was alive: {overlaps}");
+    }
+
+    fn read(&self, name: &str) -> String {
+        std::fs::read_to_string(self.0.join(name)).unwrap_or_default()
+    }
+
     /// Two commands never ran at once, and tokens only went up.
     #[track_caller]
     pub(crate) fn saw_one_at_a_time(&self, starts: usize) {
-        let read = |name: &str| std::fs::read_to_string(self.0.join(name)).unwrap_or_default();
-        let overlaps = read("overlaps");
-        assert_safe!(overlaps.is_empty(), "these started while another one was alive: {overlaps}");
-        let tokens: Vec<u64> = read("tokens").lines().map(|line| line.parse().unwrap()).collect();
+        self.saw_no_overlap();
+        let tokens: Vec<u64> =
+            self.read("tokens").lines().map(|line| line.parse().unwrap()).collect();
         assert_safe!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
         assert_eq!(tokens.len(), starts, "{tokens:?}");
     }

@@ -1,0 +1,62 @@
+//! `tenure campaign --check`: contend only while a neighbouring program is healthy.
+
+use std::time::Duration;
+
+use clap::Args;
+use tenure_command::{
+    args,
+    check::{self, Check},
+    error::Outcome,
+};
+use tokio::time::{Instant, sleep_until};
+
+/// The flags of the health check.
+#[derive(Debug, Args)]
+pub(super) struct HealthArgs {
+    /// Contend and lead only while this check succeeds: a command, http://HOST:PORT/PATH or
+    /// tcp://HOST:PORT
+    #[arg(long, value_name = "CMD|URL", value_parser = check::parse)]
+    check: Option<Check>,
+    /// Time between two checks, and the time limit of each
+    #[arg(long, value_name = "DUR", default_value = "2s", value_parser = args::some_time,
+          requires = "check")]
+    check_interval: Duration,
+    /// Resign and leave the queue after this many failures in a row
+    #[arg(long, value_name = "N", default_value_t = 3, requires = "check",
+          value_parser = clap::value_parser!(u32).range(1..))]
+    check_fail: u32,
+}
+
+impl HealthArgs {
+    /// Waits until the check succeeds. `on_failure` gets the reason for each failure.
+    pub(super) async fn passes(
+        &self,
+        mut on_failure: impl FnMut(String) -> Outcome<()>,
+    ) -> Outcome<()> {
+        let Some(check) = &self.check else { return Ok(()) };
+        loop {
+            let next = Instant::now() + self.check_interval;
+            match check.run(self.check_interval).await {
+                Ok(()) => return Ok(()),
+                Err(reason) => on_failure(reason)?,
+            }
+            sleep_until(next).await;
+        }
+    }
+
+    /// Waits until the check has failed too often in a row; returns that number and the last reason.
+    pub(super) async fn fails(&self) -> (u32, String) {
+        let Some(check) = &self.check else { return std::future::pending().await };
+        let mut failures = 0;
+        let mut next = Instant::now() + self.check_interval;
+        loop {
+            sleep_until(next).await;
+            next = Instant::now() + self.check_interval;
+            match check.run(self.check_interval).await {
+                Ok(()) => failures = 0,
+                Err(reason) if failures + 1 >= self.check_fail => return (failures + 1, reason),
+                Err(_) => failures += 1,
+            }
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Three hosts start the same jobs from cron, and the host that runs them loses power.
+
+use std::{fs, path::Path};
+
+use serde_json::Value;
+use tenure_testkit::assert_safe;
+
+use super::{site::Site, stores::Store};
+
+/// The first attempt works until its host dies. A later one finishes at once.
+const JOB: &str = r#"log=$(dirname "$0")/$TENURE_ELECTION
+while [ "$TENURE_ATTEMPT" = 1 ]; do echo "$TENURE_ID works" >>"$log"; sleep 0.05; done
+echo "$TENURE_ID finishes" >>"$log""#;
+
+/// Starts the real cron just before three o'clock.
+fn start_cron(site: &mut Site, dir: &Path, host: usize) {
+    let line = |name, flags| {
+        format!(
+            "0 3 * * * root {} run {name} --id host{host} --url {} --ttl 3s --once-per v1 {flags} -q \
+             -- sh {dir}/job; echo $? >{dir}/{name}.{host}\n",
+            env!("CARGO_BIN_EXE_tenure"),
+            site.url,
+            dir = dir.display(),
+        )
+    };
+    let table =
+        ["MAILTO=\"\"\n".into(), line("retried", "--attempts 2"), line("once", "")].concat();
+    fs::write(dir.join(format!("crontab{host}")), table).unwrap();
+    let script = format!(
+        "for dir in /run /etc/cron.d /var/spool/cron/crontabs; do mount -t tmpfs none $dir; done\n\
+         install -m 644 {}/crontab{host} /etc/cron.d/jobs\n\
+         export LD_PRELOAD=$(ls /usr/lib/*/faketime/libfaketime.so.1) FAKETIME='@2026-01-01 02:59:55'\n\
+         exec cron -f",
+        dir.display()
+    );
+    site.hosts.start_other(host, "cron", Path::new("unshare"), "--mount sh -ec", Some(&script));
+}
+
+#[test]
+fn another_host_finishes_the_slot_only_with_attempts() {
+    let mut site = Site::empty(Store::Nodes, 3);
+    let shared = tempfile::tempdir().unwrap();
+    let dir = shared.path();
+    // The hosts also judge the order of tokens, for one election.
+    let acts = format!("if [ $TENURE_ELECTION = retried ]; then ({}) & fi\n", site.hosts.work());
+    fs::write(dir.join("job"), acts + JOB).unwrap();
+    let read = |name: &str| fs::read_to_string(dir.join(name)).unwrap_or_default();
+    start_cron(&mut site, dir, 1);
+    for job in ["retried", "once"] {
+        site.hosts.until("a run on host 1", || read(job).contains("host1 works").then_some(()));
+    }
+    [2, 3].into_iter().for_each(|host| start_cron(&mut site, dir, host));
+    let ask = |words: &str| {
+        let response = site.hosts.asks(2, &format!("{words} --json --url {}", site.url));
+        serde_json::from_str::<Value>(&response).unwrap_or_default()
+    };
+    for job in ["retried", "once"] {
+        let waiting = || ask(&format!("status {job}"))["waiting"].as_array().map(Vec::len);
+        site.hosts.until("two waiting hosts", || (waiting() == Some(2)).then_some(()));
+    }
+
+    site.hosts.plug(1, "down");
+    // The host has a process namespace of its own.
+    site.hosts.sh(1, "kill -KILL -1");
+
+    let exit_codes = |job| {
+        let codes = || [2, 3].map(|host| read(&format!("{job}.{host}")).trim().parse::<u8>().ok());
+        site.hosts.until("both exit codes", || codes().into_iter().collect::<Option<Vec<_>>>())
+    };
+    assert_eq!(exit_codes("retried"), [0, 0]);
+    assert_eq!(exit_codes("once"), [119, 119]);
+    let after_host1 = |job| {
+        read(job)
+            .lines()
+            .skip_while(|line| *line == "host1 works")
+            .map(String::from)
+            .collect::<Vec<_>>()
+    };
+    assert_safe!(after_host1("once").is_empty(), "the job ran twice");
+    let second = after_host1("retried");
+    assert_safe!(second.len() <= 1, "two attempts overlapped, or there was a third: {second:?}");
+    assert!(second[0].ends_with("finishes"), "{second:?}");
+    let results = |job| {
+        let job = ask(&format!("jobs {job}"));
+        job["runs"].as_array().unwrap().iter().map(|run| run["result"].clone()).collect::<Vec<_>>()
+    };
+    assert_eq!(results("retried"), ["lost", "succeeded"]);
+    assert_eq!(results("once"), ["lost"]);
+}

@@ -1,0 +1,175 @@
+//! Run records and attempts of jobs that `tenure run` starts.
+
+use std::{path::Path, sync::Arc};
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use tenure_testkit::assert_safe;
+
+use crate::support::{
+    cluster::Plan,
+    command::Done,
+    gate::Permit,
+    journal::Journal,
+    process::Other,
+    tenure,
+    wrapper::{MEEK, Witness, Wrapper, make_executable},
+};
+
+fn file_url(dir: &Path) -> String {
+    format!("file://{}", dir.join("elections").display())
+}
+
+fn job(url: &str, flags: &str, script: &str) -> Done {
+    tenure(&format!("run job {flags} -- sh -c")).url(url).arg(script).run()
+}
+
+/// Slot, attempt, result and exit code of each run, oldest first.
+fn runs(url: &str) -> Value {
+    let job = tenure("jobs job --json").url(url).ok().json();
+    let fields =
+        |run: &Value| json!([run["slot"], run["attempt"], run["result"], run["exit_code"]]);
+    job["runs"].as_array().unwrap().iter().map(fields).collect()
+}
+
+fn every_result_is_recorded(url: &str, dir: &Path) {
+    job(url, "--once-per v1 --expect-every 1h", "true").expect(0);
+    job(url, "--once-per v1", "echo twice").expect(0);
+    job(url, "--once-per v2", "exit 3").expect(3);
+    job(url, "--once-per v3 --time-limit 100ms", "sleep 1000").expect(118);
+    let flags = format!("--url {url} --once-per v4 --ttl 2s");
+    let journal = Arc::<Journal>::default();
+    let mut killed = Wrapper::spawn(dir, &journal, "w1", "job", &flags, MEEK);
+    killed.command_says("runs");
+    assert_eq!(runs(url)[3], json!(["v4", 1, "running", null]));
+    Other::new(killed.supervisor()).signal(Signal::KILL);
+    killed.process.wait();
+    job(url, "--once-per v4", "echo twice").expect(119);
+    let expected = json!([
+        ["v1", 1, "succeeded", 0],
+        ["v2", 1, "failed", 3],
+        ["v3", 1, "timed_out", null],
+        ["v4", 1, "lost", null],
+    ]);
+    assert_eq!(runs(url), expected);
+    assert_eq!(tenure("jobs job --json").url(url).ok().json()["last_success"]["slot"], "v1");
+}
+
+#[test]
+fn every_result_is_recorded_on_nodes() {
+    let cluster = Plan::new(1).without_candidates().start();
+    every_result_is_recorded(&cluster.url(), cluster.path());
+}
+
+#[test]
+fn every_result_is_recorded_on_files() {
+    let dir = tempfile::tempdir().unwrap();
+    every_result_is_recorded(&file_url(dir.path()), dir.path());
+}
+
+#[test]
+fn lone_instance_makes_all_attempts_itself() {
+    let script = "echo $TENURE_ATTEMPT; [ $TENURE_ATTEMPT = 2 ]";
+    for cadence in ["--once-per v1", "--once-per 1000d", "--at-most-every 1h"] {
+        let dir = tempfile::tempdir().unwrap();
+        let url = file_url(dir.path());
+        let flags = format!("{cadence} --attempts 3");
+        assert_eq!(job(&url, &flags, script).expect(0).out, "1\n2\n", "{cadence}");
+        assert_safe!(
+            job(&url, &flags, script).expect(0).out.is_empty(),
+            "a finished slot ran again"
+        );
+    }
+}
+
+#[test]
+fn attempts_are_bounded_over_all_instances() {
+    let cluster = Plan::new(1).without_candidates().start();
+    let witness = Witness::new(cluster.path());
+    let flags = format!("--url {} --once-per v1 --attempts 3", cluster.url());
+    let script = witness.script("exit 7");
+    let start = |id| Wrapper::spawn(cluster.path(), &cluster.journal, id, "job", &flags, &script);
+    for mut instance in ["a", "b", "c", "d", "e"].map(start) {
+        let code = instance.process.exit_code();
+        let has_run = instance.events().iter().any(|line| line.event == "child_started");
+        assert_eq!(code, if has_run { 7 } else { 119 }, "{}", instance.process.stderr());
+    }
+    witness.saw_one_at_a_time(3);
+    assert_eq!(
+        runs(&cluster.url()),
+        json!([1, 2, 3].map(|attempt| json!(["v1", attempt, "failed", 7])))
+    );
+}
+
+#[test]
+fn unreadable_record_is_reported_and_never_blocks_the_job() {
+    let _permit = Permit::take();
+    let dir = tempfile::tempdir().unwrap();
+    let url = file_url(dir.path());
+    job(&url, "--once-per v0", "true").expect(0);
+    let record = dir.path().join("elections/job.runs");
+    let foreign: [&[u8]; 4] = [b"", b"\xff\xfe{", br#"{"format":2,"job":[]}"#, &[b'x'; 1 << 20]];
+    for (number, bytes) in (1..).zip(foreign) {
+        std::fs::write(&record, bytes).unwrap();
+        assert_eq!(tenure("jobs --json").url(&url).ok().json()[0]["state"], "unreadable");
+        let done = job(&url, &format!("--once-per v{number} --attempts 2"), "echo ran").expect(0);
+        assert!(done.out == "ran\n" && done.err.contains("unreadable"), "{done:?}");
+        assert_eq!(runs(&url), json!([[format!("v{number}"), 1, "succeeded", 0]]));
+    }
+    // Without a record that counts attempts, the job still runs, but only once.
+    std::fs::remove_file(&record).unwrap();
+    std::fs::create_dir(&record).unwrap();
+    let done = job(&url, "--once-per v9 --attempts 3", "echo ran; false").expect(1);
+    assert!(done.out == "ran\n" && done.err.contains("could not record"), "{done:?}");
+}
+
+#[test]
+fn hook_gets_the_exit_code() {
+    let dir = tempfile::tempdir().unwrap();
+    let hook = tenure("run job --on-demote").arg("sh -c 'echo code=$TENURE_EXIT_CODE'");
+    let done = hook.url(&file_url(dir.path())).arg("-c").arg("exit 3").run().expect(3);
+    assert!(done.err.contains("code=3\n"), "{done:?}");
+}
+
+#[test]
+fn timeout_beside_a_job_names_the_time_limit() {
+    let dir = tempfile::tempdir().unwrap();
+    let done = job(&file_url(dir.path()), "--once-per v1 --timeout 20s", "true").expect(0);
+    assert!(done.err.contains("--time-limit"), "{done:?}");
+}
+
+#[test]
+fn name_that_never_changes_is_reported_even_when_quiet() {
+    let dir = tempfile::tempdir().unwrap();
+    let url = file_url(dir.path());
+    for (name, is_reported) in [("init", true), ("v1", false)] {
+        let start = || job(&url, &format!("-q --once-per {name}"), "true").expect(0).err;
+        assert_eq!(start(), "");
+        assert_eq!(start().contains("will not run again"), is_reported, "{name}");
+    }
+}
+
+#[test]
+fn program_for_another_processor_leaves_the_slot_free() {
+    let dir = tempfile::tempdir().unwrap();
+    let [foreign, uses_it, plain] =
+        ["foreign", "uses-it", "plain"].map(|name| dir.path().join(name));
+    let mut elf = std::fs::read("/bin/true").unwrap();
+    // `e_machine` of no architecture.
+    elf[18..20].copy_from_slice(&[0xfe, 0xfe]);
+    std::fs::write(&foreign, elf).unwrap();
+    std::fs::write(&uses_it, format!("#!{}\necho wrong\n", foreign.display())).unwrap();
+    std::fs::write(&plain, "grep SigIgn /proc/self/status\n").unwrap();
+    let run = |file: &Path| {
+        make_executable(file);
+        tenure("run job --once-per v1 --").arg(file).url(&file_url(dir.path())).run()
+    };
+    for file in [&foreign, &uses_it] {
+        let refused = run(file).expect(126);
+        assert!(refused.out.is_empty() && refused.err.contains("another processor"), "{refused:?}");
+    }
+    // A script without `#!` still runs, and does not inherit an ignored SIGPIPE.
+    let ignored = run(&plain).expect(0).out;
+    let ignored = u64::from_str_radix(ignored.trim_start_matches("SigIgn:").trim(), 16).unwrap();
+    assert_eq!(ignored & 1 << 12, 0);
+}

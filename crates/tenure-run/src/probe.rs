@@ -1,0 +1,28 @@
+//! The helper process for `--check http://...` and `--check tcp://...`. It runs like any other
+//! check command, so the supervisor needs only one way to start, limit and kill checks.
+
+use std::{ffi::OsString, process::ExitCode};
+
+use tenure_command::{
+    check,
+    error::Exit,
+    output::{Color, Output},
+    runtime::block_on,
+};
+
+/// First argument of such a process.
+pub(crate) const SUBCOMMAND: &str = "__probe";
+
+pub(crate) fn main(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    let Some(uri) = arguments.next().and_then(|url| url.to_str()?.parse().ok()) else {
+        return Exit::Usage.into();
+    };
+    let result = block_on(async { Ok(check::probe(&uri).await) });
+    let Err(reason) = result.unwrap_or_else(|failure| Err(failure.why)) else {
+        return Exit::Yes.into();
+    };
+    // A standby may repeat a failing check for days.
+    let quiet = std::env::var_os("TENURE_ROLE").is_none_or(|role| role != "leader");
+    Output { json: false, quiet, color: Color::Never }.talk(&format!("tenure: {reason}"));
+    Exit::No.into()
+}

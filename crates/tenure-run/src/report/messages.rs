@@ -1,0 +1,155 @@
+//! The text of each event for people.
+
+use std::time::Duration;
+
+use tenure_command::{output::time, store};
+
+use super::Event;
+
+impl Event {
+    /// Whether the event is told with `--quiet`, too.
+    pub(super) fn is_error(&self) -> bool {
+        matches!(self, Self::Refused { .. } | Self::SafetyAlarm { .. } | Self::SlotPassed { .. })
+            || matches!(self, Self::Lost { .. } | Self::AtRisk { .. } | Self::Exiting { .. })
+            || matches!(self, Self::KillRefused { .. } | Self::SteppingAside { .. })
+            || matches!(self, Self::SlotTaken { is_constant: true, .. })
+            || matches!(self, Self::SlotGivenBack { reason: Some(_), .. })
+            || matches!(self, Self::SlotTaken { own: true, .. } | Self::SlotUndone { .. })
+    }
+
+    pub(super) fn human(&self) -> Option<String> {
+        let length = |millis: u64| time::span(Duration::from_millis(millis));
+        Some(match self {
+            Self::Unanswered { store, reason: None } => format!("waits for an answer of {store}"),
+            Self::Unanswered { store, reason: Some(reason) } => {
+                format!("waits for an answer of {store}: {reason}")
+            }
+            Self::Standby { waits: false, .. } => return None,
+            Self::Standby { queue: false, rival: true, .. } => {
+                String::from("waits, somebody else leads")
+            }
+            Self::Standby { queue: false, rests, .. } => store::waits(*rests),
+            Self::Standby { position, .. } => format!("waits, number {position} in the queue"),
+            // Two teams may have chosen one name.
+            Self::Changed { leader: Some(leader), is_awaited: true, .. } => {
+                format!("the leader is {leader}")
+            }
+            Self::Refused { reason } => format!("refused for now: {reason}"),
+            Self::VoteMissing { reason } => {
+                format!("has no vote any more, and tries again: {reason}")
+            }
+            Self::VoteBack => String::from("has its vote again"),
+            Self::Elected { token } => format!("leads with token {token}"),
+            Self::AddressTaken { addresses, .. } => {
+                format!("this host has {} now", addresses.join(", "))
+            }
+            Self::SlotTaken { slot, slot_token, own: true, .. } => format!(
+                "slot {slot} was taken by this very instance (token {slot_token}), which lost leadership \
+                 before its command had ended: nothing runs, here or elsewhere; --again runs it"
+            ),
+            Self::SlotTaken { told, is_constant: true, .. } => format!(
+                "{told}: nothing to do. This name never changes, so the job will not run again; to \
+                 repeat it, give --once-per a duration such as 1d, or a name that rises"
+            ),
+            Self::SlotTaken { told, .. } => {
+                format!("{told}: nothing to do; --again runs it once more")
+            }
+            Self::SlotUndone { told, .. } => {
+                format!(
+                    "{told}, and did not succeed: nothing runs now; `tenure jobs` has the result, and --again reruns it"
+                )
+            }
+            Self::SlotAgain { slot, slot_token, asked } => format!(
+                "runs slot {asked} all the same (--again): {slot} was taken before (token {slot_token})"
+            ),
+            Self::SlotPassed { slot, later, slot_token, is_stuck: true } => format!(
+                "slot {slot} would never come: {later} was taken last (token {slot_token}), by a clock that \
+                 was wrong, or for another kind of slot. Nothing ran; --again runs it, and the next ones \
+                 then run by themselves"
+            ),
+            Self::SlotPassed { slot, later, slot_token, .. } => format!(
+                "slot {slot} comes before {later}, which was taken before (token {slot_token}): \
+                 nothing ran, and perhaps no host ever ran it; --again does"
+            ),
+            Self::SlotGivenBack { slot, reason: None } => {
+                format!("slot {slot} is free again: its command was not started")
+            }
+            Self::SlotGivenBack { slot, reason: Some(reason) } => format!(
+                "slot {slot} stays taken although its command was not started ({reason}); --again runs it"
+            ),
+            Self::LeftBehind { processes, .. } => format!(
+                "the command has ended and left behind {}: stops that, leadership ends with it",
+                processes.join(", ")
+            ),
+            // The first ones, and then fewer and fewer.
+            Self::Restarts { restarts, pause_ms, code, .. }
+                if restarts.is_power_of_two() || *pause_ms >= 10_000 =>
+            {
+                format!(
+                    "the command ended with code {code}: starts it again in {} (restart {restarts}), and \
+                     goes on leading",
+                    length(*pause_ms)
+                )
+            }
+            Self::RenewFailed { remaining_ms, .. } => {
+                format!("a renewal is overdue, the lease lasts {} more", length(*remaining_ms))
+            }
+            Self::ClockJump { suspended_ms, wall_ms } => format!(
+                "the machine was suspended for {}, the wall clock set by {}{}",
+                length(*suspended_ms),
+                if *wall_ms < 0 { "-" } else { "" },
+                length(wall_ms.unsigned_abs())
+            ),
+            Self::AtRisk { remaining_ms, .. } => format!(
+                "no renewal is acknowledged, the lease lasts {} more: stops the command",
+                length(*remaining_ms)
+            ),
+            Self::ChildKilled { is_drain: false, .. } => {
+                String::from("killed what did not stop in time")
+            }
+            Self::ChildKilled { is_drain: true, .. } => {
+                String::from("killed what did not stop in time; --drain-timeout gives it longer")
+            }
+            Self::KillRefused { processes, .. } => format!(
+                "not permitted to signal {}, which runs as another user; keeps the lease until it \
+                 exits. Put sudo in front of tenure run, not behind it",
+                processes.join(", ")
+            ),
+            Self::SteppingAside { reason, code, pause_ms, .. } => {
+                let cause = match (*reason, code) {
+                    ("crash_loop", Some(code)) => {
+                        format!("the command keeps exiting (code {code})")
+                    }
+                    ("exited", Some(code)) => format!("the run failed with code {code}"),
+                    ("promote_failed", _) => String::from("--on-promote failed"),
+                    ("time_limit", _) => String::from("the run exceeded --time-limit"),
+                    _ => String::from("the run was lost"),
+                };
+                let pause = length(*pause_ms);
+                format!("{cause}: lets another instance try, and contends again in {pause}")
+            }
+            Self::Retrying { attempt, max_attempts } => {
+                format!("the last run did not succeed: starts attempt {attempt} of {max_attempts}")
+            }
+            Self::RunNotRecorded { reason } => format!("could not record this run: {reason}"),
+            Self::SafetyAlarm { .. } => String::from(
+                "SAFETY ALARM: the lease is over, and something that was started may still run",
+            ),
+            Self::HandoverAsked { .. } => String::from("is asked to hand over: stops the command"),
+            Self::Handover { token } => format!("hands over (token {token})"),
+            Self::Resigned { token } => format!("resigns (token {token})"),
+            Self::Lost { token, reason } => format!("lost leadership (token {token}, {reason})"),
+            Self::HookSkipped { hook, reason } => format!("did not run hook {hook}: {reason}"),
+            Self::HookEnded { hook, code, signal } if *code != Some(0) => match (code, signal) {
+                (Some(code), _) => format!("hook {hook} ended with code {code}"),
+                (None, signal) => format!("hook {hook} died of signal {}", signal.unwrap_or(0)),
+            },
+            Self::CheckFailed { failures: 1 } => String::from("the health check failed once"),
+            Self::CheckFailed { failures } => format!("the health check failed {failures} times"),
+            Self::Exiting { code, early: Some(early), .. } => {
+                format!("ends with code {code}: {early}")
+            }
+            _ => return None,
+        })
+    }
+}
