@@ -146,11 +146,15 @@ impl Replica {
 
     /// Records the outage for the history. This is best effort: no decision depends on it.
     fn record_outage(&mut self, now: Now) {
-        let leading = self.leading.as_mut().filter(|leading| leading.up_to_date);
-        let Some(outage) = leading.and_then(|leading| leading.outage.take()) else { return };
-        let command = Command::RecordOutage(outage);
-        if command.needs() <= self.ledger.version() && self.ledger.sessions().next().is_some() {
-            self.propose(None, now.wall, command);
+        let Some(leading) = self.leading.as_mut().filter(|leading| leading.up_to_date) else {
+            return;
+        };
+        leading.outage.take_if(|_| self.ledger.sessions().next().is_none());
+        // A cluster that went down right after its founding raises its version first.
+        let is_supported =
+            |outage: &mut Outage| Command::RecordOutage(*outage).needs() <= self.ledger.version();
+        if let Some(outage) = leading.outage.take_if(is_supported) {
+            self.propose(None, now.wall, Command::RecordOutage(outage));
         }
     }
 
