@@ -46,7 +46,6 @@ pub(super) fn read_result(
 pub(super) struct Recorder {
     lead: Lead,
     run: Run,
-    expects_result: bool,
     /// The tenure began at another port, which knew the slot and the start.
     is_resumed: bool,
     first_report: Option<JoinHandle<()>>,
@@ -64,18 +63,28 @@ impl Recorder {
             tokio::spawn(async move { send(&lead, first).await })
         });
         let is_resumed = request.ticket.is_some();
-        Self { lead, run, expects_result: request.reports_run, is_resumed, first_report }
+        Self { lead, run, is_resumed, first_report }
     }
 
     /// Records the end. Call it before the tenure is released.
     pub(super) async fn finish(self, result: Option<RunResult>, elector: &Elector) {
-        let Self { lead, mut run, expects_result, is_resumed, first_report } = self;
+        let Self { lead, mut run, is_resumed, first_report } = self;
+        let Some(result) = result else {
+            // The release need not wait: a run whose tenure ends without a result counts as lost.
+            if let Some(first_report) = first_report {
+                let elector = elector.clone();
+                tokio::spawn(async move {
+                    let _ = timeout(REPORT_TIMEOUT, first_report).await;
+                    drop(elector);
+                });
+            }
+            return;
+        };
         let ended = clock::wall();
         let reports = async {
             if let Some(first_report) = first_report {
                 let _ = first_report.await;
             }
-            let Some(result) = result.or(expects_result.then_some(RunResult::Lost)) else { return };
             if is_resumed
                 && let Ok(Some(job)) = elector.job(lead.election().as_str()).await
                 && let Some(started) = job.last_run().filter(|last| last.token == run.token)
