@@ -231,3 +231,40 @@ fn three_problems_come_first_among_twenty_healthy_elections() {
     browser.shows("✕ stopped");
     assert!(browser.errors().is_empty(), "{:?}", browser.errors());
 }
+
+/// The longest gap of a service with three tenures, in which no candidate was ready for `idle` ms.
+const LONGEST_GAP: &str = "async (idle) => {
+  const { longestGap } = await import('./pictures.js');
+  const ago = (seconds) => new Date(Date.now() - 1000 * seconds).toISOString();
+  const history = [
+    { id: 'a', token: 1, started: ago(50), ended: ago(40), gap_ms: null, idle_ms: null },
+    { id: 'b', token: 2, started: ago(35), ended: ago(30), gap_ms: 4800, idle_ms: 0 },
+  ];
+  const leader = { id: 'a', token: 3, since: ago(20) };
+  return longestGap([{ history, leader, gap_ms: 4800 + idle, idle_ms: idle }], 0);
+}";
+
+#[test]
+fn dashboard_marks_outages_groups_partitions_and_shows_the_longest_gap() {
+    let mut cluster = Plan::new(1).with(&format!("--http={}", free_address())).start();
+    let before = cluster.leader();
+    let web = Web::of(&cluster, "n1");
+    cluster.kill("n1");
+    cluster.start_node("n1");
+    cluster.leader_after(before.token);
+    let words = format!("--url {} --forever --partitions 3 --ttl 15s", cluster.url());
+    let _orders = Wrapper::spawn(cluster.path(), &cluster.journal, "w", "orders", &words, MEEK);
+
+    let mut browser = Browser::open(&web.url("/"));
+    browser.shows("3 of 3 partitions led");
+    browser.until("document.querySelectorAll('#main tbody tr').length === 2");
+    browser.until("document.querySelector('#main rect.unknown')");
+    browser.click("a[title='Show each partition']");
+    browser.shows("orders/2");
+    browser.eval("location.hash = '#/election/demo'");
+    browser.until("/, then .* unknown/.test(document.body.innerText)");
+
+    // Regression: two failovers were added up, and a gap without a ready candidate was left out.
+    assert_eq!(browser.eval(&format!("({LONGEST_GAP})(0)")), "4.8 s");
+    assert_eq!(browser.eval(&format!("({LONGEST_GAP})(800)")), "5.6 s");
+}
