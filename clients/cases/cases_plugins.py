@@ -9,8 +9,8 @@ from datetime import datetime, timezone
 from typing import NamedTuple
 
 from cases_faults import urls
+from fixture import Fixture, case
 from processes import Process, expect, until
-from stage import Stage, case
 
 PERIOD = 2
 """Seconds between two ticks."""
@@ -44,16 +44,18 @@ def logged_skips(replicas: list[Process]) -> list[float]:
     return [at.replace(tzinfo=timezone.utc).timestamp() for at in times]
 
 
-def three_replicas(stage: Stage, plugin: str, standby_has_ticks: bool = True) -> None:
-    nodes = stage.nodes(3)
+def three_replicas(fixture: Fixture, plugin: str, standby_has_ticks: bool = True) -> None:
+    nodes = fixture.nodes(3)
     replicas: list[Process] = []
 
     def start() -> None:
-        replicas.append(stage.replica(plugin, urls(nodes)))
+        replicas.append(fixture.replica(plugin, urls(nodes)))
 
     def next_run() -> Run:
         since = time.time()
-        return until("a tick runs", lambda: next((r for r in runs(replicas) if r.begin > since), None))
+        return until(
+            "a tick runs", lambda: next((r for r in runs(replicas) if r.begin > since), None)
+        )
 
     def all_started() -> None:
         until("all have started", lambda: all("started" in r.out.read_text() for r in replicas))
@@ -64,7 +66,7 @@ def three_replicas(stage: Stage, plugin: str, standby_has_ticks: bool = True) ->
     for fault in Process.terminate, Process.kill:
         victim = next_run().replica
         fault(victim)
-        victim.ends()
+        victim.wait_exit()
         start()
     all_started()
     paused = next_run().replica
@@ -88,25 +90,25 @@ def three_replicas(stage: Stage, plugin: str, standby_has_ticks: bool = True) ->
     for tick in missed if standby_has_ticks else []:
         logged = any(tick - 1 <= at <= tick + LOG_DELAY for at in skips)
         expect(logged, f"tick {tick} was missed without a log line")
-    stage.seen.append(f"{len(done)} ticks ran, {len(missed)} missed")
+    fixture.notes.append(f"{len(done)} ticks ran, {len(missed)} missed")
 
 
 @case(24, "gocron's Elector", only="go")
-def gocron_elector(stage: Stage) -> None:
-    three_replicas(stage, "gocron-elector")
+def gocron_elector(fixture: Fixture) -> None:
+    three_replicas(fixture, "gocron-elector")
 
 
 @case(24, "gocron's Locker", only="go")
-def gocron_locker(stage: Stage) -> None:
-    three_replicas(stage, "gocron-locker")
+def gocron_locker(fixture: Fixture) -> None:
+    three_replicas(fixture, "gocron-locker")
 
 
 @case(24, "ShedLock", only="java")
-def shedlock(stage: Stage) -> None:
-    three_replicas(stage, "shedlock")
+def shedlock(fixture: Fixture) -> None:
+    three_replicas(fixture, "shedlock")
 
 
 @case(24, "Spring Integration", only="java")
-def spring(stage: Stage) -> None:
+def spring(fixture: Fixture) -> None:
     """A standby's poller is stopped, so it has no tick that it could log."""
-    three_replicas(stage, "spring", standby_has_ticks=False)
+    three_replicas(fixture, "spring", standby_has_ticks=False)

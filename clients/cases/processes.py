@@ -12,39 +12,39 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TypeVar
 
-from judge import Line, Record, parse
+from checker import Line, Record, parse
 
 T = TypeVar("T")
 
-PATIENCE = 40.0
-"""Seconds after which something that should have come at once counts as missing."""
+TIMEOUT = 40.0
+"""Seconds to wait for an event that should come at once."""
 
 interrupted = threading.Event()
 
 
-class Failed(Exception):
-    """A case did not go as it must."""
+class CaseFailed(Exception):
+    """An expectation of a case was not met."""
 
 
-class Lacks(Exception):
-    """The language does not have what a case is about."""
+class Unsupported(Exception):
+    """The language lacks the feature that a case tests."""
 
 
-def expect(holds: object, otherwise: str) -> None:
-    if not holds:
-        raise Failed(otherwise)
+def expect(condition: object, message: str) -> None:
+    if not condition:
+        raise CaseFailed(message)
 
 
 def pause(seconds: float) -> None:
     if interrupted.wait(max(seconds, 0)):
-        raise Failed("interrupted")
+        raise CaseFailed("interrupted")
 
 
-def until(what: str, look: Callable[[], T | None], longer: float = 0) -> T:
-    """Waits until `look` gives something true."""
-    end = time.monotonic() + PATIENCE + longer
-    while not (found := look()):
-        expect(time.monotonic() < end, f"waited {PATIENCE + longer:.0f} s in vain until {what}")
+def until(what: str, probe: Callable[[], T | None], extra: float = 0) -> T:
+    """Polls until `probe` returns a true value."""
+    end = time.monotonic() + TIMEOUT + extra
+    while not (found := probe()):
+        expect(time.monotonic() < end, f"timed out waiting until {what}")
         pause(0.05)
     return found
 
@@ -52,14 +52,14 @@ def until(what: str, look: Callable[[], T | None], longer: float = 0) -> T:
 class Process:
     """A child in a process group of its own, whose output goes to files."""
 
-    def __init__(self, name: str, words: Sequence[str], env: Mapping[str, str], home: Path) -> None:
+    def __init__(self, name: str, args: Sequence[str], env: Mapping[str, str], home: Path) -> None:
         self.name = name
         self.freezes: list[float] = []
         self.killed: float | None = None
         self.out, self._err = home / f"{name}.out", home / f"{name}.err"
         with self.out.open("wb") as out, self._err.open("wb") as err:
             self._child = subprocess.Popen(
-                words,
+                args,
                 env=env,
                 stdin=subprocess.DEVNULL,
                 stdout=out,
@@ -77,7 +77,7 @@ class Process:
             return None
         return ended.si_status if ended.si_code == os.CLD_EXITED else -ended.si_status
 
-    def ends(self, code: int | None = None) -> None:
+    def wait_exit(self, code: int | None = None) -> None:
         until(f"{self.name} ends", lambda: self.code() is not None)
         expect(code in (None, self.code()), f"{self.name} ended with {self.code()}, not {code}")
 
@@ -108,8 +108,8 @@ class Process:
         lines = Path(f"/proc/{self.pid}/status").read_text().splitlines()
         return next(line.split()[1] for line in lines if line.startswith(f"{field}:"))
 
-    def doomed(self) -> bool:
-        """Whether SIGKILL has reached it, also if it has not had the processor to die yet."""
+    def has_sigkill(self) -> bool:
+        """Whether SIGKILL has reached it, even if it has not been scheduled to die yet."""
         pending = int(self.status("ShdPnd"), 16) | int(self.status("SigPnd"), 16)
         return bool(pending >> (signal.SIGKILL - 1) & 1) or self.code() == -signal.SIGKILL
 
@@ -134,37 +134,37 @@ class Process:
 class Worker(Process):
     """A worker of the language under test."""
 
-    def __init__(self, name: str, words: Sequence[str], env: Mapping[str, str], home: Path) -> None:
-        super().__init__(name, words, env, home)
+    def __init__(self, name: str, args: Sequence[str], env: Mapping[str, str], home: Path) -> None:
+        super().__init__(name, args, env, home)
         self._lines: list[Line] = []
         self._read = 0
 
-    def lines(self, word: str | None = None, after: float = 0) -> list[Line]:
+    def lines(self, event: str | None = None, after: float = 0) -> list[Line]:
         with self.out.open("rb") as out:
             out.seek(self._read)
             whole, end, _ = out.read().rpartition(b"\n")
         self._read += len(whole + end)
         self._lines += map(parse, (whole + end).decode(errors="replace").splitlines())
-        return [line for line in self._lines if word in (None, line.word) and line.at >= after]
+        return [line for line in self._lines if event in (None, line.event) and line.at >= after]
 
-    def says(self, word: str, after: float = 0, count: int = 1) -> Line:
+    def wait_for(self, event: str, after: float = 0, count: int = 1) -> Line:
         """Waits for the `count`th such line that is timed after `after`."""
 
-        def look() -> Line | None:
-            code, found = self.code(), self.lines(word, after)
+        def probe() -> Line | None:
+            code, found = self.code(), self.lines(event, after)
             if len(found) >= count:
                 return found[count - 1]
-            expect(code is None, f"{self.name} ended with {code} before it said `{word}`")
+            expect(code is None, f"{self.name} ended with {code} before it printed `{event}`")
             return None
 
-        return until(f"{self.name} says `{word}`", look, longer=max(after - time.time(), 0))
+        return until(f"{self.name} prints `{event}`", probe, extra=max(after - time.time(), 0))
 
-    def never(self, word: str, because: str) -> None:
-        expect(not self.lines(word), f"{self.name} said `{word}`, although {because}")
+    def assert_never(self, event: str, because: str) -> None:
+        expect(not self.lines(event), f"{self.name} printed `{event}`, although {because}")
 
-    def leaves(self) -> Line:
-        left = self.says("left")
-        self.ends(0)
+    def wait_for_exit(self) -> Line:
+        left = self.wait_for("left")
+        self.wait_exit(0)
         return left
 
     def record(self) -> Record:

@@ -1,4 +1,4 @@
-"""A port that says what a case tells it to, also what no node would say."""
+"""A scripted port, which can also send what no real node would."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from collections.abc import Callable
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qsl, urlsplit
 
-from stage import PATH, Stage
+from fixture import PATH, Fixture
 
 TOKEN = 2**62 + 1
 """Neither 32 bits nor a double hold it."""
@@ -40,11 +40,11 @@ class Request(BaseHTTPRequestHandler):
             ("POST", f"{candidate}/check"): port.on_check,
             ("DELETE", candidate): port.on_delete,
         }
-        port.asked.append((self.command, self.query))
+        port.requests.append((self.command, self.query))
         if serve := routes.get((self.command, parts.path)):
             serve(self)
         else:
-            self.refuse(400, "unscripted", f"{self.command} {self.path} is not in the script")
+            self.send_problem(400, "unscripted", f"{self.command} {self.path} is not in the script")
 
     do_GET = do_PUT = do_POST = do_DELETE = route
 
@@ -59,84 +59,84 @@ class Request(BaseHTTPRequestHandler):
         self.wfile.write(body)
         self.close_connection |= missing > 0
 
-    def answer(self, **fields: object) -> None:
+    def send_json(self, **fields: object) -> None:
         self.send(200, json.dumps({**fields, **UNKNOWN}).encode(), "application/json")
 
-    def refuse(self, status: int, code: str, detail: str = "the script says so") -> None:
-        words = {"title": code, "detail": detail, "next": "see the case", "code": code}
-        problem = {**words, "status": status, "retryable": status >= 500, **UNKNOWN}
+    def send_problem(self, status: int, code: str, detail: str = "the script says so") -> None:
+        fields = {"title": code, "detail": detail, "next": "see the case", "code": code}
+        problem = {**fields, "status": status, "retryable": status >= 500, **UNKNOWN}
         self.send(status, json.dumps(problem).encode(), "application/problem+json")
 
     def grant(self, seconds: float, token: int = TOKEN, **more: object) -> None:
         ttl = round(self.server.ttl * 1000)
-        self.answer(leads=True, token=token, valid_ms=round(seconds * 1000), ttl_ms=ttl, **more)
+        self.send_json(leads=True, token=token, valid_ms=round(seconds * 1000), ttl_ms=ttl, **more)
 
     def deny(self) -> None:
-        self.answer(leads=False, token=None, valid_ms=0)
+        self.send_json(leads=False, token=None, valid_ms=0)
 
     def begin(self) -> None:
-        """Begins the answer to a PUT."""
+        """Starts the response to a PUT."""
         self.close_connection = True
         self.send_response(200)
         self.send_header("Content-Type", "application/x-ndjson")
         self.send_header("Transfer-Encoding", "chunked")
         self.end_headers()
-        self.say("contends", ttl_ms=round(self.server.ttl * 1000), position=0)
+        self.send_event("contends", ttl_ms=round(self.server.ttl * 1000), position=0)
 
     def chunk(self, data: bytes) -> None:
         self.wfile.write(b"%x\r\n%b\r\n" % (len(data), data))
 
-    def say(self, event: str, **fields: object) -> None:
+    def send_event(self, event: str, **fields: object) -> None:
         """Sends a line in two halves."""
         line = json.dumps({"event": event, **fields, **UNKNOWN}).encode() + b"\n"
         self.chunk(line[:25])
         time.sleep(0.02)
         self.chunk(line[25:])
 
-    def goes_on(self, seconds: float = 0.25) -> bool:
-        """Waits, and says whether the worker still listens."""
+    def is_connected(self, seconds: float = 0.25) -> bool:
+        """Waits, and returns whether the worker is still connected."""
         return not select.select([self.connection], [], [], seconds)[0]
 
     def elect(self, ends: Callable[[], object] = lambda: False) -> None:
-        """Answers a PUT with a tenure that is renewed until the worker releases or `ends`."""
+        """Grants a tenure that is renewed until the worker releases or `ends` returns true."""
         released = self.server.count("DELETE")
         self.begin()
-        self.say("of_a_later_version", token=TOKEN + 1)
-        self.say("elected", token=TOKEN)
+        self.send_event("of_a_later_version", token=TOKEN + 1)
+        self.send_event("elected", token=TOKEN)
         self.server.has_elected = True
-        while not ends() and self.goes_on():
+        while not ends() and self.is_connected():
             if self.server.count("DELETE") > released:
-                self.say("left")
+                self.send_event("left")
                 self.chunk(b"")
                 return
-            self.say("renewed", token=TOKEN)
+            self.send_event("renewed", token=TOKEN)
 
 
 class Scripted(ThreadingHTTPServer):
     """Elects the candidate `a` until a case puts something else into an `on_` field."""
 
-    def __init__(self, stage: Stage, ttl: float) -> None:
+    def __init__(self, fixture: Fixture, ttl: float) -> None:
         super().__init__(("127.0.0.1", 0), Request)
         self.ttl, self.has_elected = ttl, False
         self.url = f"http://127.0.0.1:{self.server_port}{PREFIX}"
-        self.asked: list[tuple[str, dict[str, str]]] = []
+        self.requests: list[tuple[str, dict[str, str]]] = []
         can = ["candidates", "pid", "hang_ms", "wait_ms", "slot", "resume", "of_a_later_version"]
-        self.on_can: Callable[[Request], None] = lambda r: r.answer(version="9.0.0", can=can)
+        self.on_can: Callable[[Request], None] = lambda r: r.send_json(version="9.0.0", can=can)
         self.on_put: Callable[[Request], None] = Request.elect
         self.on_check: Callable[[Request], None] = lambda r: r.grant(0.9 * ttl)
-        self.on_delete: Callable[[Request], None] = lambda r: r.answer(left=True)
+        self.on_delete: Callable[[Request], None] = lambda r: r.send_json(left=True)
         threading.Thread(target=self.serve_forever, daemon=True).start()
-        stage.cleanup.callback(self.server_close)
-        stage.cleanup.callback(self.shutdown)
+        fixture.cleanup.callback(self.server_close)
+        fixture.cleanup.callback(self.shutdown)
 
     def count(self, method: str) -> int:
-        return sum(asked == method for asked, _ in self.asked)
+        return sum(seen_method == method for seen_method, _ in self.requests)
 
     def queries(self, method: str) -> list[dict[str, str]]:
-        return [query for asked, query in self.asked if asked == method]
+        return [query for seen_method, query in self.requests if seen_method == method]
 
 
-def in_turn(*steps: Callable[[Request], None]) -> Callable[[Request], None]:
-    """Answers each request with the next step, and all later ones with the last."""
+def in_sequence(*steps: Callable[[Request], None]) -> Callable[[Request], None]:
+    """Handles each request with the next step, and all later ones with the last."""
     first = iter(steps)
     return lambda request: next(first, steps[-1])(request)

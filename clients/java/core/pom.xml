@@ -22,7 +22,7 @@
         <executions>
           <execution>
             <goals><goal>test-jar</goal></goals>
-            <configuration><includes><include>tenure/stage/**</include></includes></configuration>
+            <configuration><includes><include>tenure/support/**</include></includes></configuration>
           </execution>
         </executions>
       </plugin>

@@ -3,7 +3,7 @@ package tenure;
 /**
  * The work of a leader. It runs in a thread of its own, which is interrupted when it must stop.
  *
- * @param <E> what it throws besides
+ * @param <E> the checked exception that it may throw
  */
 @FunctionalInterface
 public interface Body<E extends Exception> {

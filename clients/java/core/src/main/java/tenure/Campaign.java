@@ -11,7 +11,7 @@ import java.util.concurrent.atomic.AtomicReference;
 /**
  * One candidate of one election. It runs one body at a time, and any thread may close it.
  *
- * <p>To interrupt a thread that waits in one of its methods stops the body, too. That method throws {@link
+ * <p>Interrupting a thread that waits in one of its methods stops the body, too. That method throws {@link
  * InterruptedException} once the body has returned and leadership is released.
  */
 public final class Campaign implements AutoCloseable {
@@ -20,7 +20,7 @@ public final class Campaign implements AutoCloseable {
     private final String election;
     private final String id;
     private final Options options;
-    private Contest contest;
+    private Candidacy candidacy;
     private boolean closed;
 
     Campaign(Ports ports, String election, String id, Options options) {
@@ -40,13 +40,13 @@ public final class Campaign implements AutoCloseable {
      * was told to stop has not finished, and runs again when this candidate next leads.
      *
      * @throws E what the body threw without having been told to stop
-     * @throws TenureException if a port refuses for good; while none answers, it keeps trying
+     * @throws TenureException on a permanent error; unreachable ports are retried
      */
     public <E extends Exception> Outcome lead(Body<E> body) throws E, InterruptedException {
         return Campaign.<E>await(begin(body, false, null));
     }
 
-    /** As {@link #lead}, and gives the result of the run that finished; nothing if the campaign was closed before. */
+    /** As {@link #lead}, and returns the result of the run that finished; empty if the campaign was closed before. */
     public <T, E extends Exception> Optional<T> call(Task<T, E> task) throws E, InterruptedException {
         var result = new AtomicReference<T>();
         Outcome outcome = this.<E>lead(leadership -> result.set(task.run(leadership)));
@@ -55,17 +55,18 @@ public final class Campaign implements AutoCloseable {
 
     /**
      * As {@link #lead}, without a thread that waits; it does not keep the JVM alive. The future completes after the
-     * release. To cancel it stops the body without waiting.
+     * release. Cancelling it stops the body without waiting.
      */
     public CompletableFuture<Outcome> start(Body<?> body) {
-        Contest begun = begin(body, false, null);
-        if (begun == null) {
+        Candidacy started = begin(body, false, null);
+        if (started == null) {
             return CompletableFuture.completedFuture(Outcome.STOPPED);
         }
         // What the application chains to the future must not run on the loop.
-        var future = begun.end().whenCompleteAsync((outcome, error) -> {}, work -> Loop.thread("tenure-end", work)
-                .start());
-        future.whenComplete((outcome, error) -> begun.stop());
+        var future = started.end()
+                .whenCompleteAsync((outcome, error) -> {}, work -> EventLoop.thread("tenure-end", work)
+                        .start());
+        future.whenComplete((outcome, error) -> started.stop());
         return future;
     }
 
@@ -92,44 +93,44 @@ public final class Campaign implements AutoCloseable {
      */
     @Override
     public void close() {
-        Contest last;
+        Candidacy last;
         synchronized (lock) {
             closed = true;
-            last = contest;
+            last = candidacy;
         }
         if (last != null) {
             stop(last);
         }
     }
 
-    private Contest begin(Body<?> body, boolean once, String slot) {
+    private Candidacy begin(Body<?> body, boolean singleAttempt, String slot) {
         Objects.requireNonNull(body, "body");
         synchronized (lock) {
             if (closed) {
                 return null;
             }
-            if (contest != null && !contest.end().isDone()) {
+            if (candidacy != null && !candidacy.end().isDone()) {
                 throw new IllegalStateException(
                         "this campaign for " + election + " has a body already: make another campaign");
             }
-            var next = new Contest(ports, new Application(election, id, options, once, slot), body);
+            var next = new Candidacy(ports, new CandidateSpec(election, id, options, singleAttempt, slot), body);
             Runnable stop = this::close;
             if (!ports.onClose(stop)) {
                 return null;
             }
             next.end().whenComplete((outcome, error) -> ports.forget(stop));
-            contest = next;
-            contest.start();
-            return contest;
+            candidacy = next;
+            candidacy.start();
+            return candidacy;
         }
     }
 
     @SuppressWarnings("unchecked") // Only a Body<E> can have thrown a checked exception.
-    private static <E extends Exception> Outcome await(Contest contest) throws E, InterruptedException {
+    private static <E extends Exception> Outcome await(Candidacy candidacy) throws E, InterruptedException {
         try {
-            return contest == null ? Outcome.STOPPED : contest.end().get();
+            return candidacy == null ? Outcome.STOPPED : candidacy.end().get();
         } catch (InterruptedException e) {
-            stop(contest);
+            stop(candidacy);
             throw e;
         } catch (ExecutionException e) {
             if (e.getCause() instanceof Error error) {
@@ -139,11 +140,11 @@ public final class Campaign implements AutoCloseable {
         }
     }
 
-    private static void stop(Contest contest) {
-        contest.stop();
+    private static void stop(Candidacy candidacy) {
+        candidacy.stop();
         boolean interrupted = false;
-        var ended = contest.end().handle((outcome, error) -> null);
-        while (!ended.isDone() && !contest.bodyWaitsForCaller()) {
+        var ended = candidacy.end().handle((outcome, error) -> null);
+        while (!ended.isDone() && !candidacy.waitingWouldDeadlock()) {
             try {
                 ended.get(200, TimeUnit.MILLISECONDS);
             } catch (InterruptedException e) {

@@ -16,7 +16,7 @@ import javax.net.ssl.SSLContext;
 
 /** The ports of one cluster. Share it: its campaigns share threads and connections. */
 public final class Client implements AutoCloseable {
-    private static final long QUESTION_MILLIS = 5_000;
+    private static final long VIEW_TIMEOUT_MILLIS = 5_000;
 
     private final Ports ports;
     private final String id;
@@ -26,7 +26,7 @@ public final class Client implements AutoCloseable {
         this.id = id;
     }
 
-    /** What the builder is not told, it takes from the variables {@code TENURE_HTTP*}. */
+    /** A builder whose defaults come from the variables {@code TENURE_HTTP*}. */
     public static Builder builder() {
         return new Builder(System.getenv());
     }
@@ -38,18 +38,19 @@ public final class Client implements AutoCloseable {
 
     /** A campaign with options of its own. */
     public Campaign campaign(String election, Options options) {
-        return new Campaign(ports, named("election", election), named("id", options.idOr(id)), options);
+        return new Campaign(
+                ports, requireName("election", election), requireName("id", options.idOrDefault(id)), options);
     }
 
     /**
      * Who leads now. Use it to find the leader; only {@link Leadership#check()} allows to act as one.
      *
-     * @throws TenureException if each port was asked and none has answered
+     * @throws TenureException if no port responds
      */
     public View view(String election) throws InterruptedException {
-        var question = Port.Request.get("elections", named("election", election));
+        var request = Port.Request.get("elections", requireName("election", election));
         var view = new CompletableFuture<View>();
-        Loop.run(() -> ask(question, ports.fromLastGood(), false, view));
+        EventLoop.run(() -> requestView(request, ports.fromLastGood(), false, view));
         try {
             return view.get();
         } catch (ExecutionException e) {
@@ -57,9 +58,9 @@ public final class Client implements AutoCloseable {
         }
     }
 
-    /** Follows who leads, beginning with how the election stands. */
+    /** Follows who leads, beginning with the current state. */
     public Observer observe(String election) {
-        return new Observer(ports, named("election", election));
+        return new Observer(ports, requireName("election", election));
     }
 
     /**
@@ -75,53 +76,54 @@ public final class Client implements AutoCloseable {
         return ports.isClosed();
     }
 
-    private static void ask(Port.Request question, Ports.Search search, boolean heard, CompletableFuture<View> view) {
-        search.port()
-                .ask(
-                        question,
-                        QUESTION_MILLIS,
-                        answer -> {
-                            View told = View.of(answer);
-                            if (told.isKnown()) {
-                                search.answered();
-                                view.complete(told);
+    private static void requestView(
+            Port.Request request, Ports.Picker picker, boolean anyResponded, CompletableFuture<View> view) {
+        picker.port()
+                .call(
+                        request,
+                        VIEW_TIMEOUT_MILLIS,
+                        response -> {
+                            View parsed = View.of(response);
+                            if (parsed.isKnown()) {
+                                picker.responded();
+                                view.complete(parsed);
                             } else {
-                                var why = TenureException.unreachable(search.port(), "it does not know who leads");
-                                askNext(question, search, true, view, why);
+                                var cause = TenureException.unreachable(picker.port(), "it does not know who leads");
+                                tryNextPort(request, picker, true, view, cause);
                             }
                         },
-                        why -> askNext(question, search, heard || why.status() >= 500, view, why));
+                        cause -> tryNextPort(request, picker, anyResponded || cause.status() >= 500, view, cause));
     }
 
-    private static void askNext(
-            Port.Request question,
-            Ports.Search search,
-            boolean heard,
+    private static void tryNextPort(
+            Port.Request request,
+            Ports.Picker picker,
+            boolean anyResponded,
             CompletableFuture<View> view,
-            TenureException why) {
-        search.failed(why);
-        if (why.is("no_election")) {
+            TenureException cause) {
+        picker.failed(cause);
+        if (cause.is("no_election")) {
             view.complete(View.VACANT);
-        } else if (!why.retryable()) {
-            view.completeExceptionally(why);
-        } else if (!search.triedAll()) {
-            ask(question, search, heard, view);
-        } else if (heard) {
+        } else if (!cause.retryable()) {
+            view.completeExceptionally(cause);
+        } else if (!picker.triedAll()) {
+            requestView(request, picker, anyResponded, view);
+        } else if (anyResponded) {
             view.complete(View.UNKNOWN);
         } else {
-            view.completeExceptionally(Ports.noAnswer(why));
+            view.completeExceptionally(Ports.allUnreachable(cause));
         }
     }
 
-    /** The port judges names; an empty one would only make another path. */
-    private static String named(String what, String name) {
+    /** The port validates names, but an empty one would change the path. */
+    private static String requireName(String what, String name) {
         if (Objects.requireNonNull(name, what).isEmpty()) {
             throw new IllegalArgumentException("the " + what + " is empty: give it a name");
         }
         return name;
     }
 
-    /** Says where the ports are, and how to get in. */
+    /** Configures the addresses and credentials. */
     public static final class Builder {
         private String urls;
         private String token;
@@ -151,13 +153,13 @@ public final class Client implements AutoCloseable {
         }
 
         /** What the port's {@code --http-token-file} holds. */
-        public Builder token(String secret) {
-            token = secret.strip();
+        public Builder token(String bearer) {
+            token = bearer.strip();
             tokenFile = null;
             return this;
         }
 
-        /** A copy of the port's {@code --http-token-file}. It is read anew for each request. */
+        /** A copy of the port's {@code --http-token-file}. It is re-read for each request. */
         public Builder tokenFile(Path file) {
             tokenFile = Objects.requireNonNull(file, "file");
             token = null;
@@ -170,7 +172,7 @@ public final class Client implements AutoCloseable {
             return this;
         }
 
-        /** PEM files that this client shows; both may be the same file. They are read anew for each connection. */
+        /** The client certificate's PEM files, which may be the same file. They are re-read for each connection. */
         public Builder certificate(Path certificateFile, Path keyFile) {
             certificate = Objects.requireNonNull(certificateFile, "certificateFile");
             key = Objects.requireNonNull(keyFile, "keyFile");
@@ -191,7 +193,7 @@ public final class Client implements AutoCloseable {
         public Client build() {
             // Before the list is split: a password may hold commas.
             if (urls.contains("@")) {
-                throw unusable("a URL has a user or a password in it, which Tenure does not take."
+                throw invalid("a URL has a user or a password in it, which Tenure does not take."
                         + " Give the token in TENURE_HTTP_TOKEN_FILE, token() or tokenFile()");
             }
             List<String> bases = Arrays.stream(urls.split("[,\\s]+"))
@@ -199,22 +201,22 @@ public final class Client implements AutoCloseable {
                     .map(Builder::base)
                     .toList();
             if (bases.isEmpty()) {
-                throw unusable("the list of URLs is empty. Name a port, such as http://127.0.0.1:7480");
+                throw invalid("the list of URLs is empty. Name a port, such as http://127.0.0.1:7480");
             }
             if (certificate == null && key != null) {
-                throw unusable("TENURE_HTTP_KEY names a key without a certificate. Set TENURE_HTTP_CERT, too");
+                throw invalid("TENURE_HTTP_KEY names a key without a certificate. Set TENURE_HTTP_CERT, too");
             }
-            if (token != null && !SavedFile.isToken(token)) {
-                throw unusable("the token is not one word in ASCII. Give what the port's --http-token-file holds");
+            if (token != null && !TextFile.isToken(token)) {
+                throw invalid("the token is not one word in ASCII. Give what the port's --http-token-file holds");
             }
             String fixed = token;
             Path file = tokenFile;
-            Supplier<String> secret = () -> file == null ? fixed : SavedFile.token(file);
-            secret.get();
+            Supplier<String> bearer = () -> file == null ? fixed : TextFile.token(file);
+            bearer.get();
             var http = HttpClient.newBuilder()
                     .version(HttpClient.Version.HTTP_1_1)
                     .proxy(HttpClient.Builder.NO_PROXY)
-                    .executor(Loop.pool("tenure-http", 2))
+                    .executor(EventLoop.pool("tenure-http", 2))
                     .sslContext(
                             sslContext != null
                                     ? sslContext
@@ -222,38 +224,38 @@ public final class Client implements AutoCloseable {
                     .build();
             return new Client(
                     bases.stream()
-                            .<Port>map(url -> new HttpPort(url, http, secret))
+                            .<Port>map(url -> new HttpPort(url, http, bearer))
                             .toList(),
                     ThisProcess.id());
         }
 
-        /** No message repeats the URL: it may hold a secret. */
+        /** No message quotes the URL: it may hold a secret. */
         private static String base(String url) {
-            String whole = url.contains("://") ? url : "http://" + url;
-            String scheme = whole.substring(0, whole.indexOf("://")).toLowerCase(Locale.ROOT);
+            String full = url.contains("://") ? url : "http://" + url;
+            String scheme = full.substring(0, full.indexOf("://")).toLowerCase(Locale.ROOT);
             if (scheme.startsWith("tenure")) {
-                throw unusable("a tenure:// URL names ports that speak no HTTP."
+                throw invalid("a tenure:// URL names ports that speak no HTTP."
                         + " Name the address that a node or tenure agent was given with --http");
             }
             if (!scheme.equals("http") && !scheme.equals("https")) {
-                throw unusable("a URL begins with neither http:// nor https://."
+                throw invalid("a URL begins with neither http:// nor https://."
                         + " For another store, start tenure agent and name its --http address");
             }
             String malformed = "a URL is not of the form http://HOST:PORT/PATH. Leave out what follows ? or #,"
                     + " and use an address for a host with _ in its name, which Java refuses";
             try {
-                var uri = new URI(whole);
-                if (uri.getHost() == null || uri.getPort() > 0xffff || whole.contains("?") || whole.contains("#")) {
-                    throw unusable(malformed);
+                var uri = new URI(full);
+                if (uri.getHost() == null || uri.getPort() > 0xffff || full.contains("?") || full.contains("#")) {
+                    throw invalid(malformed);
                 }
                 return scheme + "://" + uri.getRawAuthority() + uri.getRawPath().replaceAll("/+$", "");
             } catch (URISyntaxException e) {
-                throw unusable(malformed);
+                throw invalid(malformed);
             }
         }
 
-        private static TenureException unusable(String why) {
-            return TenureException.lasting("settings", "cannot make a client of Tenure: " + why);
+        private static TenureException invalid(String cause) {
+            return TenureException.permanent("settings", "cannot make a client of Tenure: " + cause);
         }
     }
 }

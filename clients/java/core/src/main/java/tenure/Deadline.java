@@ -3,12 +3,12 @@ package tenure;
 import java.util.concurrent.TimeUnit;
 
 /**
- * A moment by two clocks, of which the first to get there counts.
+ * A deadline on two clocks. It has passed as soon as it has on either.
  *
- * <p>{@link System#nanoTime} stands still while the machine sleeps, and Java 17 cannot read {@code CLOCK_BOOTTIME}.
- * The wall clock goes on in sleep but can be set, so it may only bring a deadline nearer.
+ * <p>{@link System#nanoTime} stops while the machine is suspended, and Java 17 cannot read {@code CLOCK_BOOTTIME}.
+ * The wall clock keeps running but can be set, so it may only shorten a deadline.
  */
-record Deadline(long steadyNanos, long wallMillis) {
+record Deadline(long monotonicNanos, long wallMillis) {
     static Deadline in(long millis) {
         return new Deadline(System.nanoTime(), System.currentTimeMillis()).plus(millis);
     }
@@ -19,16 +19,16 @@ record Deadline(long steadyNanos, long wallMillis) {
     }
 
     Deadline plus(long millis) {
-        return new Deadline(steadyNanos + TimeUnit.MILLISECONDS.toNanos(millis), wallMillis + millis);
+        return new Deadline(monotonicNanos + TimeUnit.MILLISECONDS.toNanos(millis), wallMillis + millis);
     }
 
     /** Whole milliseconds that are left. */
     long left() {
-        long steady = TimeUnit.NANOSECONDS.toMillis(steadyNanos - System.nanoTime());
+        long steady = TimeUnit.NANOSECONDS.toMillis(monotonicNanos - System.nanoTime());
         return Math.max(0, Math.min(steady, wallMillis - System.currentTimeMillis()));
     }
 
-    Deadline orLater(Deadline other) {
+    Deadline max(Deadline other) {
         return other.left() > left() ? other : this;
     }
 }

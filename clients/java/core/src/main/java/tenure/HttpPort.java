@@ -25,18 +25,18 @@ import java.util.function.Supplier;
 
 /** The HTTP port of a node or an agent. */
 final class HttpPort implements Port {
-    /** Short requests under way at once, and so the connections that the checks of all campaigns share. */
-    private static final int LANES = 4;
+    /** Limits concurrent short requests, and so the connections that the checks of all campaigns share. */
+    private static final int MAX_CONCURRENT_REQUESTS = 4;
 
-    private static final int LONGEST_LINE = 64 << 10;
-    private static final int LONGEST_BODY = 8 << 20;
+    private static final int MAX_LINE_BYTES = 64 << 10;
+    private static final int MAX_BODY_BYTES = 8 << 20;
 
     private final String url;
     private final HttpClient http;
     private final Supplier<String> token;
-    private final ThreadPoolExecutor lanes = Loop.pool("tenure-ask", LANES);
-    /** Questions of the application have lanes of their own: however many there are, no check waits behind them. */
-    private final ThreadPoolExecutor viewLanes = Loop.pool("tenure-view", LANES);
+    private final ThreadPoolExecutor requestPool = EventLoop.pool("tenure-ask", MAX_CONCURRENT_REQUESTS);
+    /** The application's view requests have their own pool, so that no check waits behind them. */
+    private final ThreadPoolExecutor viewPool = EventLoop.pool("tenure-view", MAX_CONCURRENT_REQUESTS);
 
     HttpPort(String url, HttpClient http, Supplier<String> token) {
         this.url = url;
@@ -50,22 +50,23 @@ final class HttpPort implements Port {
     }
 
     @Override
-    public void ask(Request request, long millis, Consumer<Json> answer, Consumer<TenureException> failure) {
-        var exchange = new Exchange(null, answer, failure);
-        exchange.timer = Loop.after(millis, () -> exchange.fail(broken("no answer within " + millis + " ms")));
+    public void call(Request request, long millis, Consumer<Json> response, Consumer<TenureException> failure) {
+        var exchange = new Exchange(null, response, failure);
+        exchange.timer = EventLoop.after(millis, () -> exchange.fail(broken("no response within " + millis + " ms")));
         // Not sendAsync: that finishes on the application's common pool, or on a new thread for each request.
         boolean isView = request.method().equals("GET") && !request.path().isEmpty();
         exchange.send(
-                isView ? viewLanes : lanes, () -> http.send(build(request), head -> exchange.begin(head.statusCode())));
+                isView ? viewPool : requestPool,
+                () -> http.send(build(request), head -> exchange.begin(head.statusCode())));
     }
 
     @Override
     public Stream open(Request request, Consumer<String> line, Consumer<TenureException> end) {
         var exchange = new Exchange(line, null, end);
-        exchange.send(lanes, () -> {
+        exchange.send(requestPool, () -> {
             var sent = http.sendAsync(build(request), head -> exchange.begin(head.statusCode()));
             sent.whenComplete((response, error) -> exchange.onError(error));
-            Loop.run(() -> exchange.cancelsOnClose(sent));
+            EventLoop.run(() -> exchange.cancelsOnClose(sent));
         });
         return exchange;
     }
@@ -73,17 +74,17 @@ final class HttpPort implements Port {
     @Override
     public void close() {
         // Not shutdown(): a body that has closed its own client still has to release.
-        lanes.setKeepAliveTime(1, TimeUnit.MILLISECONDS);
-        viewLanes.setKeepAliveTime(1, TimeUnit.MILLISECONDS);
+        requestPool.setKeepAliveTime(1, TimeUnit.MILLISECONDS);
+        viewPool.setKeepAliveTime(1, TimeUnit.MILLISECONDS);
     }
 
     private HttpRequest build(Request request) {
         var target = new StringBuilder(url).append("/v1");
         request.path().forEach(part -> target.append('/').append(encode(part)));
-        char before = '?';
+        char separator = '?';
         for (var parameter : request.query().entrySet()) {
-            target.append(before).append(parameter.getKey()).append('=').append(encode(parameter.getValue()));
-            before = '&';
+            target.append(separator).append(parameter.getKey()).append('=').append(encode(parameter.getValue()));
+            separator = '&';
         }
         var built = HttpRequest.newBuilder(URI.create(target.toString()));
         String secret = token.get();
@@ -102,56 +103,56 @@ final class HttpPort implements Port {
         return URLEncoder.encode(text, StandardCharsets.UTF_8).replace("+", "%20");
     }
 
-    private TenureException broken(String why) {
-        return TenureException.unreachable(this, why);
+    private TenureException broken(String cause) {
+        return TenureException.unreachable(this, cause);
     }
 
-    private TenureException explain(Throwable error) {
-        TenureException distrust = Tls.distrust(this, error);
-        if (distrust != null) {
-            return distrust;
+    private TenureException translate(Throwable error) {
+        TenureException certificateError = Tls.certificateError(this, error);
+        if (certificateError != null) {
+            return certificateError;
         }
-        String why = "the connection broke";
+        String reason = "the connection broke";
         for (Throwable cause = error; cause != null; cause = cause.getCause()) {
-            if (cause instanceof TenureException own) {
-                return TenureException.passing(own.code(), own.getMessage()); // A file is being replaced.
+            if (cause instanceof TenureException known) {
+                return TenureException.transientError(known.code(), known.getMessage()); // A file is being replaced.
             } else if (cause instanceof UnresolvedAddressException) {
-                return broken("its name has no address");
+                return broken("its host name does not resolve");
             } else if (cause instanceof ConnectException) {
-                why = "nothing takes connections there";
+                reason = "the connection was refused";
             }
         }
-        // The runtime's own words are left out: they can quote what was sent or received.
-        return broken(why);
+        // The JDK's message is omitted: it can quote what was sent or received.
+        return broken(reason);
     }
 
-    private interface Sending {
+    private interface SendAction {
         void run() throws IOException, InterruptedException;
     }
 
-    /** One request and its answer, whole or line by line. Its state belongs to the loop. */
+    /** One request and its response, complete or line by line. Its state belongs to the loop. */
     private final class Exchange implements Stream, BodySubscriber<Void> {
         private final CompletableFuture<Void> body = new CompletableFuture<>();
         private final ByteArrayOutputStream unread = new ByteArrayOutputStream();
         private final Consumer<String> line;
-        private final Consumer<Json> answer;
+        private final Consumer<Json> response;
         private final Consumer<TenureException> failure;
-        private Future<?> timer = Loop.NEVER;
-        private Future<?> sending = Loop.NEVER;
+        private Future<?> timer = EventLoop.NO_TIMER;
+        private Future<?> sending = EventLoop.NO_TIMER;
         private ThreadPoolExecutor pool;
         private FutureTask<Void> queued;
         private Flow.Subscription subscription;
         private volatile int status;
         private boolean closed;
 
-        Exchange(Consumer<String> line, Consumer<Json> answer, Consumer<TenureException> failure) {
+        Exchange(Consumer<String> line, Consumer<Json> response, Consumer<TenureException> failure) {
             this.line = line;
-            this.answer = answer;
+            this.response = response;
             this.failure = failure;
         }
 
-        void send(ThreadPoolExecutor chosen, Sending work) {
-            pool = chosen;
+        void send(ThreadPoolExecutor executor, SendAction work) {
+            pool = executor;
             queued = new FutureTask<>(() -> {
                 try {
                     work.run();
@@ -179,7 +180,7 @@ final class HttpPort implements Port {
         public void close() {
             closed = true;
             timer.cancel(false);
-            // A whole answer leaves its connection to the next request.
+            // After a complete response the connection is reused.
             if (!body.isDone()) {
                 queued.cancel(true);
                 pool.remove(queued);
@@ -190,10 +191,10 @@ final class HttpPort implements Port {
             }
         }
 
-        void fail(TenureException why) {
+        void fail(TenureException cause) {
             if (!closed) {
                 close();
-                failure.accept(why);
+                failure.accept(cause);
             }
         }
 
@@ -203,14 +204,14 @@ final class HttpPort implements Port {
         }
 
         @Override
-        public void onSubscribe(Flow.Subscription given) {
-            Loop.run(() -> {
-                subscription = given;
-                more();
+        public void onSubscribe(Flow.Subscription newSubscription) {
+            EventLoop.run(() -> {
+                subscription = newSubscription;
+                requestMore();
             });
         }
 
-        private void more() {
+        private void requestMore() {
             if (closed) {
                 subscription.cancel();
             } else {
@@ -219,25 +220,25 @@ final class HttpPort implements Port {
         }
 
         @Override
-        public void onNext(List<ByteBuffer> pieces) {
-            Loop.run(() -> {
-                pieces.forEach(this::take);
+        public void onNext(List<ByteBuffer> buffers) {
+            EventLoop.run(() -> {
+                buffers.forEach(this::consume);
                 if (!body.isDone()) {
-                    more();
+                    requestMore();
                 }
             });
         }
 
-        private void take(ByteBuffer piece) {
+        private void consume(ByteBuffer buffer) {
             boolean byLine = line != null && status == 200;
-            while (piece.hasRemaining() && !closed) {
-                byte next = piece.get();
+            while (buffer.hasRemaining() && !closed) {
+                byte next = buffer.get();
                 if (byLine && next == '\n') {
                     line.accept(drain());
-                } else if (unread.size() < (byLine ? LONGEST_LINE : LONGEST_BODY)) {
+                } else if (unread.size() < (byLine ? MAX_LINE_BYTES : MAX_BODY_BYTES)) {
                     unread.write(next);
                 } else {
-                    fail(broken("its answer is longer than any of Tenure"));
+                    fail(broken("its response is too long"));
                 }
             }
         }
@@ -251,7 +252,7 @@ final class HttpPort implements Port {
         @Override
         public void onError(Throwable error) {
             if (error != null) {
-                Loop.run(() -> fail(explain(error)));
+                EventLoop.run(() -> fail(translate(error)));
                 body.completeExceptionally(error);
             }
         }
@@ -259,17 +260,17 @@ final class HttpPort implements Port {
         @Override
         public void onComplete() {
             body.complete(null);
-            Loop.run(() -> {
-                Json whole = Json.parse(drain());
+            EventLoop.run(() -> {
+                Json parsed = Json.parse(drain());
                 if (status != 200) {
-                    fail(TenureException.refusal(HttpPort.this, status, whole));
+                    fail(TenureException.fromResponse(HttpPort.this, status, parsed));
                 } else if (line != null) {
-                    fail(broken("it has ended the connection"));
-                } else if (whole == Json.NOTHING) {
-                    fail(broken("its answer is not JSON, so it is no port of Tenure"));
+                    fail(broken("it closed the connection"));
+                } else if (parsed == Json.INVALID) {
+                    fail(broken("its response is not JSON, so it is not a Tenure port"));
                 } else if (!closed) {
                     close();
-                    answer.accept(whole);
+                    response.accept(parsed);
                 }
             });
         }

@@ -5,10 +5,10 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 
-/** A JSON object. A field that is missing or of another type reads as empty, so newer ports may add and widen. */
+/** A JSON object. A field that is missing or of another type reads as empty, so newer ports can extend it. */
 final class Json {
-    /** Stands for what is no JSON object. */
-    static final Json NOTHING = new Json(Map.of());
+    /** The result for text that is not a JSON object. */
+    static final Json INVALID = new Json(Map.of());
 
     private final Map<?, ?> fields;
 
@@ -19,9 +19,9 @@ final class Json {
     static Json parse(String text) {
         try {
             var parser = new Parser(text);
-            return parser.value(0) instanceof Map<?, ?> fields && parser.isAtEnd() ? new Json(fields) : NOTHING;
+            return parser.value(0) instanceof Map<?, ?> fields && parser.isAtEnd() ? new Json(fields) : INVALID;
         } catch (IllegalArgumentException | IndexOutOfBoundsException e) {
-            return NOTHING;
+            return INVALID;
         }
     }
 
@@ -29,7 +29,7 @@ final class Json {
         return fields.get(name) instanceof String text ? text : "";
     }
 
-    /** A whole number without a sign, of up to 64 bits; else null. */
+    /** An unsigned integer of up to 64 bits; else null. */
     Long number(String name) {
         return fields.get(name) instanceof Long number ? number : null;
     }
@@ -43,11 +43,11 @@ final class Json {
     }
 
     Json object(String name) {
-        return fields.get(name) instanceof Map<?, ?> inner ? new Json(inner) : NOTHING;
+        return fields.get(name) instanceof Map<?, ?> inner ? new Json(inner) : INVALID;
     }
 
     private static final class Parser {
-        private static final int DEEPEST = 64;
+        private static final int MAX_DEPTH = 64;
 
         private final String text;
         private int at;
@@ -69,14 +69,14 @@ final class Json {
             return found;
         }
 
-        private static void require(boolean holds) {
-            if (!holds) {
+        private static void require(boolean condition) {
+            if (!condition) {
                 throw new IllegalArgumentException("not JSON");
             }
         }
 
         Object value(int depth) {
-            require(depth < DEEPEST);
+            require(depth < MAX_DEPTH);
             if (take("{")) {
                 var fields = new HashMap<String, Object>();
                 items("}", () -> {

@@ -25,14 +25,14 @@ public final class Leadership {
     }
 
     /**
-     * Whether the body may take another step. It reads the clock and asks nobody, so call it before each effect.
+     * Whether the body may take another step. It only reads the clock, so call it before each effect.
      *
      * <p>It is false from the moment at which the body is told to stop, and stays false. By then the body's thread has
      * had its one interrupt.
      */
     public boolean check() {
         synchronized (lock) {
-            // After a freeze the body may run before the timer does.
+            // After a pause the body may run before the timer does.
             if (deadline.left() <= stopMillis) {
                 stop();
             }
@@ -40,7 +40,7 @@ public final class Leadership {
         }
     }
 
-    /** For how long no other candidate can lead. A body that was told to stop may use this time to clean up. */
+    /** How long no other candidate can lead. A body that was told to stop may use this time to clean up. */
     public Duration remaining() {
         synchronized (lock) {
             return Duration.ofMillis(deadline.left());
@@ -74,16 +74,16 @@ public final class Leadership {
         return "Leadership[token=" + Long.toUnsignedString(token) + "]";
     }
 
-    /** Makes the calling thread the body's. Gives whether the body may begin. */
+    /** Makes the calling thread the body's. Returns whether the body may start. */
     boolean enter() {
         synchronized (lock) {
-            boolean may = check();
+            boolean allowed = check();
             thread = Thread.currentThread();
-            return may;
+            return allowed;
         }
     }
 
-    /** Ends the run, also for threads that kept this object. Gives whether the body has finished untold. */
+    /** Ends the run, also for threads that kept this object. Returns whether the body finished without a stop. */
     boolean leave() {
         synchronized (lock) {
             thread = null;
@@ -103,8 +103,8 @@ public final class Leadership {
         }
     }
 
-    /** Moves the deadline, unless it has passed: what is over stays over. */
-    void lastUntil(Deadline next) {
+    /** Moves the deadline, unless it has passed: an expired leadership is never revived. */
+    void setDeadline(Deadline next) {
         synchronized (lock) {
             if (deadline.left() > 0) {
                 deadline = next;

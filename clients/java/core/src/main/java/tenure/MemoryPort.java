@@ -9,10 +9,10 @@ import java.util.concurrent.Future;
 import java.util.function.Consumer;
 import java.util.regex.Pattern;
 
-/** The port of a {@link MemoryStore}. Lives on the {@link Loop}. */
+/** The port of a {@link MemoryStore}. Confined to the {@link EventLoop}. */
 final class MemoryPort implements Port {
     private static final Pattern NAME = Pattern.compile("[A-Za-z0-9._:/@-]{1,255}");
-    private static final long SIGN_MILLIS = 5_000;
+    private static final long KEEPALIVE_MILLIS = 5_000;
 
     private final Map<String, Election> elections = new HashMap<>();
     private long lastToken;
@@ -23,25 +23,25 @@ final class MemoryPort implements Port {
     }
 
     boolean lose(String name) {
-        Seat leader = election(name).leader;
+        Connection leader = election(name).leader;
         if (leader != null && !leader.lost) {
             leader.lost = true;
-            leader.say("lost");
-            Loop.after(leader.number("ttl_ms"), leader::leave);
+            leader.sendEvent("lost");
+            EventLoop.after(leader.number("ttl_ms"), leader::leave);
         }
         return leader != null;
     }
 
     boolean handOver(String name) {
-        Seat leader = election(name).leader;
+        Connection leader = election(name).leader;
         if (leader != null) {
-            leader.say("hand_over");
+            leader.sendEvent("hand_over");
         }
         return leader != null;
     }
 
     List<String> candidates(String name) {
-        return election(name).candidates.stream().map(Seat::id).toList();
+        return election(name).candidates.stream().map(Connection::id).toList();
     }
 
     private Election election(String name) {
@@ -49,27 +49,29 @@ final class MemoryPort implements Port {
     }
 
     private TenureException problem(int status, String code, String detail, String next) {
-        var words = Map.of("code", code, "title", "nothing was changed", "detail", detail, "next", next);
-        return TenureException.refusal(this, status, new Json(words));
+        var fields = Map.of("code", code, "title", "nothing was changed", "detail", detail, "next", next);
+        return TenureException.fromResponse(this, status, new Json(fields));
     }
 
     @Override
-    public void ask(Request request, long millis, Consumer<Json> answer, Consumer<TenureException> failure) {
-        Loop.run(() -> {
+    public void call(Request request, long millis, Consumer<Json> response, Consumer<TenureException> failure) {
+        EventLoop.run(() -> {
             List<String> path = request.path();
-            Seat seat = path.size() < 4 ? null : election(path.get(1)).seat(path.get(3));
+            Connection connection =
+                    path.size() < 4 ? null : election(path.get(1)).connection(path.get(3));
             if (path.isEmpty()) {
-                answer.accept(new Json(Map.of("can", List.of("candidates", "wait_ms", "slot"))));
+                response.accept(new Json(Map.of("can", List.of("candidates", "wait_ms", "slot"))));
             } else if (path.size() == 2) {
-                answer.accept(Json.parse(election(path.get(1)).view()));
-            } else if (seat == null) {
+                response.accept(Json.parse(election(path.get(1)).view()));
+            } else if (connection == null) {
                 failure.accept(problem(404, "no_candidate", "it does not contend", "contend"));
             } else if (request.method().equals("DELETE")) {
-                seat.leave();
-                answer.accept(new Json(Map.of()));
+                connection.leave();
+                response.accept(new Json(Map.of()));
             } else {
-                boolean leads = seat.token > 0 && !seat.lost;
-                answer.accept(new Json(Map.of("leads", leads, "token", seat.token, "valid_ms", seat.number("ttl_ms"))));
+                boolean leads = connection.token > 0 && !connection.lost;
+                response.accept(new Json(
+                        Map.of("leads", leads, "token", connection.token, "valid_ms", connection.number("ttl_ms"))));
             }
         });
     }
@@ -77,46 +79,45 @@ final class MemoryPort implements Port {
     @Override
     public Stream open(Request request, Consumer<String> line, Consumer<TenureException> end) {
         Election election = election(request.path().get(1));
-        var seat = new Seat(election, request, line, end);
+        var connection = new Connection(election, request, line, end);
         if (!request.path().stream().allMatch(NAME.asMatchPredicate())) {
-            seat.end(problem(400, "bad_request", "that is no name", "use letters, digits and . _ : / @ -"));
+            connection.end(problem(400, "bad_request", "that is no name", "use letters, digits and . _ : / @ -"));
         } else if (request.method().equals("GET")) {
-            election.observers.add(seat);
-            seat.send("data: " + election.view());
-        } else if (election.seat(seat.id()) != null) {
-            seat.end(problem(409, "duplicate", seat.id() + " contends already", "give it an id of its own"));
+            election.observers.add(connection);
+            connection.send("data: " + election.view());
+        } else if (election.connection(connection.id()) != null) {
+            connection.end(
+                    problem(409, "duplicate", connection.id() + " contends already", "give it an id of its own"));
         } else {
-            election.candidates.add(seat);
-            seat.say("contends");
+            election.candidates.add(connection);
+            connection.sendEvent("contends");
             election.elect();
             if (request.query().containsKey("wait_ms")) {
-                Loop.after(seat.number("wait_ms"), seat::losePatience);
+                EventLoop.after(connection.number("wait_ms"), connection::onWaitTimeout);
             }
         }
-        return seat;
+        return connection;
     }
 
     private final class Election {
-        final List<Seat> candidates = new ArrayList<>();
-        final List<Seat> observers = new ArrayList<>();
-        Seat leader;
+        final List<Connection> candidates = new ArrayList<>();
+        final List<Connection> observers = new ArrayList<>();
+        Connection leader;
         String slot = "";
 
-        Seat seat(String id) {
+        Connection connection(String id) {
             return candidates.stream()
-                    .filter(it -> it.id().equals(id))
+                    .filter(each -> each.id().equals(id))
                     .findAny()
                     .orElse(null);
         }
 
         void elect() {
-            var standing = Comparator.<Seat>comparingLong(it -> it.number("priority"))
-                    .thenComparingLong(it -> it.number("rank"));
+            var order = Comparator.<Connection>comparingLong(each -> each.number("priority"))
+                    .thenComparingLong(each -> each.number("rank"));
             while (leader == null && !candidates.isEmpty()) {
-                Seat next = candidates.stream()
-                        .sorted(standing.reversed())
-                        .findFirst()
-                        .orElseThrow();
+                Connection next =
+                        candidates.stream().sorted(order.reversed()).findFirst().orElseThrow();
                 String wanted = next.request.query().get("slot");
                 if (wanted != null && wanted.compareTo(slot) <= 0) {
                     candidates.remove(next);
@@ -125,10 +126,10 @@ final class MemoryPort implements Port {
                     slot = wanted == null ? slot : wanted;
                     leader = next;
                     next.token = ++lastToken;
-                    next.say("elected");
+                    next.sendEvent("elected");
                 }
             }
-            observers.forEach(it -> it.send("data: " + view()));
+            observers.forEach(each -> each.send("data: " + view()));
         }
 
         String view() {
@@ -142,17 +143,17 @@ final class MemoryPort implements Port {
     }
 
     /** The connection of a candidate or an observer. */
-    private final class Seat implements Stream {
+    private final class Connection implements Stream {
         final Election election;
         final Request request;
         final Consumer<String> line;
         final Consumer<TenureException> end;
-        Future<?> sign = Loop.after(SIGN_MILLIS, this::giveSign);
+        Future<?> keepalive = EventLoop.after(KEEPALIVE_MILLIS, this::sendKeepalive);
         long token;
         boolean lost;
         boolean closed;
 
-        Seat(Election election, Request request, Consumer<String> line, Consumer<TenureException> end) {
+        Connection(Election election, Request request, Consumer<String> line, Consumer<TenureException> end) {
             this.election = election;
             this.request = request;
             this.line = line;
@@ -167,12 +168,12 @@ final class MemoryPort implements Port {
             return Long.parseLong(request.query().getOrDefault(name, "0"));
         }
 
-        void giveSign() {
-            say("waits");
-            sign = Loop.after(SIGN_MILLIS, this::giveSign);
+        void sendKeepalive() {
+            sendEvent("waits");
+            keepalive = EventLoop.after(KEEPALIVE_MILLIS, this::sendKeepalive);
         }
 
-        void say(String event) {
+        void sendEvent(String event) {
             send("{\"event\":\"" + event + "\",\"token\":" + token + "}");
         }
 
@@ -180,22 +181,22 @@ final class MemoryPort implements Port {
             later(() -> line.accept(text));
         }
 
-        void end(TenureException why) {
+        void end(TenureException cause) {
             later(() -> {
                 close();
-                end.accept(why);
+                end.accept(cause);
             });
         }
 
         void later(Runnable call) {
-            Loop.run(() -> {
+            EventLoop.run(() -> {
                 if (!closed) {
                     call.run();
                 }
             });
         }
 
-        void losePatience() {
+        void onWaitTimeout() {
             if (token == 0 && election.candidates.remove(this)) {
                 end(problem(409, "not_elected", "another candidate leads", "try later"));
             }
@@ -203,7 +204,7 @@ final class MemoryPort implements Port {
 
         void leave() {
             if (election.candidates.remove(this)) {
-                end(TenureException.unreachable(MemoryPort.this, "it has let the candidate go"));
+                end(TenureException.unreachable(MemoryPort.this, "it dropped the candidate"));
                 election.leader = election.leader == this ? null : election.leader;
                 election.elect();
             }
@@ -212,7 +213,7 @@ final class MemoryPort implements Port {
         @Override
         public void close() {
             closed = true;
-            sign.cancel(false);
+            keepalive.cancel(false);
             election.observers.remove(this);
             // A leader's body may still run: only its DELETE frees the election.
             if (election.leader != this) {

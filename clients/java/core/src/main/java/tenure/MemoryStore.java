@@ -28,7 +28,7 @@ public final class MemoryStore {
      * @return whether anybody led
      */
     public boolean lose(String election) {
-        return play(() -> port.lose(election));
+        return onLoop(() -> port.lose(election));
     }
 
     /**
@@ -38,20 +38,20 @@ public final class MemoryStore {
      * @return whether anybody led
      */
     public boolean handOver(String election) {
-        return play(() -> port.handOver(election));
+        return onLoop(() -> port.handOver(election));
     }
 
     /** The ids of all who lead or wait, in the order of their arrival. */
     public List<String> candidates(String election) {
-        return play(() -> port.candidates(election));
+        return onLoop(() -> port.candidates(election));
     }
 
-    private static <T> T play(Supplier<T> event) {
-        var told = new CompletableFuture<T>();
-        Loop.run(() -> {
+    private static <T> T onLoop(Supplier<T> event) {
+        var done = new CompletableFuture<T>();
+        EventLoop.run(() -> {
             T result = event.get();
-            Loop.run(() -> told.complete(result)); // Behind the line that the event has queued.
+            EventLoop.run(() -> done.complete(result)); // After the line that the event has queued.
         });
-        return told.join();
+        return done.join();
     }
 }

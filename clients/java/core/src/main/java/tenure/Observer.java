@@ -7,11 +7,11 @@ import java.util.concurrent.Future;
 /** Follows who leads an election, over broken connections and from port to port. */
 public final class Observer implements AutoCloseable {
     /** A reader that is further behind misses the oldest views. */
-    private static final int UNREAD = 1024;
+    private static final int MAX_UNREAD = 1024;
 
-    private static final long FIRST_LINE = 10_000;
-    /** A port that lives writes a line every 15 s. */
-    private static final long SILENCE = 30_000;
+    private static final long FIRST_LINE_TIMEOUT = 10_000;
+    /** A healthy port writes a line every 15 s. */
+    private static final long IDLE_TIMEOUT = 30_000;
 
     private final ArrayDeque<View> unread = new ArrayDeque<>();
     private final Port.Request request;
@@ -19,18 +19,18 @@ public final class Observer implements AutoCloseable {
     private final Runnable stop = this::close;
     // Guarded by unread.
     private boolean closed;
-    private TenureException refusal;
+    private TenureException permanentError;
     // The rest belongs to the loop.
-    private Ports.Search search;
+    private Ports.Picker picker;
     private Port.Stream stream = () -> {};
-    private Future<?> timer = Loop.NEVER;
+    private Future<?> timer = EventLoop.NO_TIMER;
     private View last;
 
     Observer(Ports ports, String election) {
         request = Port.Request.get("elections", election, "events");
         this.ports = ports;
-        Loop.run(() -> {
-            search = ports.fromFirst();
+        EventLoop.run(() -> {
+            picker = ports.fromFirst();
             connect();
         });
         if (!ports.onClose(stop)) {
@@ -40,16 +40,16 @@ public final class Observer implements AutoCloseable {
 
     /**
      * Waits until the view differs from the last one. It is {@link View#UNKNOWN} from when a connection breaks until a
-     * port says how the election stands; what happened in between is not repeated.
+     * port sends the current state; what happened in between is not repeated.
      *
-     * @return nothing once this observer is closed
-     * @throws TenureException if a port refuses for good
+     * @return empty once this observer is closed
+     * @throws TenureException on a permanent error
      */
     public Optional<View> next() throws InterruptedException {
         synchronized (unread) {
             while (!closed && unread.isEmpty()) {
-                if (refusal != null) {
-                    throw refusal;
+                if (permanentError != null) {
+                    throw permanentError;
                 }
                 unread.wait();
             }
@@ -64,12 +64,12 @@ public final class Observer implements AutoCloseable {
             unread.notifyAll();
         }
         ports.forget(stop);
-        Loop.run(this::disconnect);
+        EventLoop.run(this::disconnect);
     }
 
     private void connect() {
-        stream = search.port().open(request, this::read, this::broke);
-        expectLine(FIRST_LINE);
+        stream = picker.port().open(request, this::read, this::onBroken);
+        resetTimeout(FIRST_LINE_TIMEOUT);
     }
 
     private void disconnect() {
@@ -77,46 +77,47 @@ public final class Observer implements AutoCloseable {
         stream.close();
     }
 
-    private void expectLine(long millis) {
+    private void resetTimeout(long millis) {
         timer.cancel(false);
-        timer = Loop.after(millis, () -> broke(TenureException.unreachable(search.port(), "it is silent")));
+        timer = EventLoop.after(
+                millis, () -> onBroken(TenureException.unreachable(picker.port(), "the event stream timed out")));
     }
 
     private void read(String line) {
-        expectLine(SILENCE);
+        resetTimeout(IDLE_TIMEOUT);
         if (line.startsWith(":")) {
-            search.works();
+            picker.resetBackoff();
         }
-        Json event = line.startsWith("data:") ? Json.parse(line.substring("data:".length())) : Json.NOTHING;
+        Json event = line.startsWith("data:") ? Json.parse(line.substring("data:".length())) : Json.INVALID;
         if (!event.text("view").isEmpty()) {
-            search.answered();
-            tell(View.of(event));
+            picker.responded();
+            publish(View.of(event));
         }
     }
 
-    private void broke(TenureException why) {
+    private void onBroken(TenureException cause) {
         disconnect();
-        if (!why.retryable()) {
+        if (!cause.retryable()) {
             synchronized (unread) {
-                refusal = why;
+                permanentError = cause;
                 unread.notifyAll();
             }
             return;
         }
-        search.failed(why);
-        if (last != null || search.triedAll()) {
-            tell(View.UNKNOWN);
+        picker.failed(cause);
+        if (last != null || picker.triedAll()) {
+            publish(View.UNKNOWN);
         }
-        timer = Loop.after(search.pause(), this::connect);
+        timer = EventLoop.after(picker.backoffMillis(), this::connect);
     }
 
-    private void tell(View view) {
+    private void publish(View view) {
         if (view.equals(last)) {
             return;
         }
         last = view;
         synchronized (unread) {
-            if (unread.size() == UNREAD) {
+            if (unread.size() == MAX_UNREAD) {
                 unread.remove();
             }
             unread.add(view);

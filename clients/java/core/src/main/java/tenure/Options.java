@@ -5,9 +5,9 @@ import java.util.HashMap;
 import java.util.Map;
 import java.util.Objects;
 
-/** How a candidate contends. Immutable: each method gives a changed copy. */
+/** How a candidate contends. Immutable: each method returns a changed copy. */
 public final class Options {
-    private static final Duration LONGEST = Duration.ofDays(1);
+    private static final Duration MAX_DURATION = Duration.ofDays(1);
     private static final Options DEFAULTS =
             new Options(null, true, true, Map.of("ttl_ms", "5000", "hang_ms", "30000", "wait_ms", "0"));
 
@@ -43,12 +43,12 @@ public final class Options {
         return Duration.ofMillis(Long.parseLong(parameters.get("ttl_ms")));
     }
 
-    /** For how long this process may stand still and keep its token, if the port is on the same machine. */
+    /** How long this process may be paused without losing its token, if the port is on the same machine. */
     public Options hang(Duration length) {
         return with("hang_ms", millis("hang", length, 10));
     }
 
-    /** For how long {@link Campaign#tryLead} and {@link Campaign#oncePer} wait for their turn; 0 by default. */
+    /** How long {@link Campaign#tryLead} and {@link Campaign#oncePer} wait for their turn; 0 by default. */
     public Options patience(Duration length) {
         return with("wait_ms", millis("patience", length, 0));
     }
@@ -94,16 +94,16 @@ public final class Options {
         return new Options(id, endsWithProcess, reportsResult, Map.copyOf(changed));
     }
 
-    private static long millis(String what, Duration length, long least) {
-        if (length.compareTo(Duration.ofMillis(least)) < 0 || length.compareTo(LONGEST) > 0) {
+    private static long millis(String what, Duration length, long min) {
+        if (length.compareTo(Duration.ofMillis(min)) < 0 || length.compareTo(MAX_DURATION) > 0) {
             throw new IllegalArgumentException(
-                    what + " cannot be " + length + ": choose a length from " + least + " ms to 24 h");
+                    what + " cannot be " + length + ": choose a length from " + min + " ms to 24 h");
         }
         return length.toMillis();
     }
 
-    String idOr(String usual) {
-        return id == null ? usual : id;
+    String idOrDefault(String defaultId) {
+        return id == null ? defaultId : id;
     }
 
     boolean sendsPid() {

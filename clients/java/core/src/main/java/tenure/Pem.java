@@ -30,62 +30,62 @@ final class Pem {
         var found = new ArrayList<X509Certificate>();
         try {
             var factory = CertificateFactory.getInstance("X.509");
-            for (var block = CERTIFICATE.matcher(SavedFile.text(SavedFile.bytes(file, what))); block.find(); ) {
+            for (var block = CERTIFICATE.matcher(TextFile.text(TextFile.bytes(file, what))); block.find(); ) {
                 var der = new ByteArrayInputStream(Base64.getMimeDecoder().decode(block.group(1)));
                 found.add((X509Certificate) factory.generateCertificate(der));
             }
         } catch (GeneralSecurityException | IllegalArgumentException e) {
-            throw SavedFile.unusable(file, what, "a certificate in it is damaged. Copy the file again");
+            throw TextFile.invalid(file, what, "a certificate in it is damaged. Copy the file again");
         }
         if (found.isEmpty()) {
-            throw SavedFile.unusable(file, what, "it has no BEGIN CERTIFICATE line. Name a file in PEM");
+            throw TextFile.invalid(file, what, "it has no BEGIN CERTIFICATE line. Name a file in PEM");
         }
         return found;
     }
 
-    /** The key that belongs to {@code owner}. */
-    static PrivateKey key(Path file, PublicKey owner) {
-        String text = SavedFile.text(SavedFile.bytes(file, "key"));
+    /** The key that belongs to {@code publicKey}. */
+    static PrivateKey key(Path file, PublicKey publicKey) {
+        String text = TextFile.text(TextFile.bytes(file, "key"));
         var block = KEY.matcher(text);
         if (!block.find()) {
             String why = text.contains("ENCRYPTED")
                     ? "it has a password. Remove that with openssl pkey"
                     : "it has no BEGIN PRIVATE KEY line. Name a file in PEM";
-            throw SavedFile.unusable(file, "key", why);
+            throw TextFile.invalid(file, "key", why);
         }
-        String foreign = "it is damaged, or not the key of the certificate. Name the two that were made together";
+        String mismatch = "it is damaged, or not the key of the certificate. Name the two that were made together";
         try {
             byte[] der = Base64.getMimeDecoder().decode(block.group(2));
-            var spec = new PKCS8EncodedKeySpec(block.group(1).isEmpty() ? der : pkcs8(der, owner));
-            PrivateKey key = KeyFactory.getInstance(owner.getAlgorithm()).generatePrivate(spec);
-            if (arePair(key, owner)) {
+            var spec = new PKCS8EncodedKeySpec(block.group(1).isEmpty() ? der : pkcs8(der, publicKey));
+            PrivateKey key = KeyFactory.getInstance(publicKey.getAlgorithm()).generatePrivate(spec);
+            if (isKeyPair(key, publicKey)) {
                 return key;
             }
         } catch (GeneralSecurityException | IllegalArgumentException e) {
-            throw SavedFile.unusable(file, "key", foreign);
+            throw TextFile.invalid(file, "key", mismatch);
         }
-        throw SavedFile.unusable(file, "key", foreign);
+        throw TextFile.invalid(file, "key", mismatch);
     }
 
-    /** A port only hangs up on a wrong signature, which would look like a broken connection for ever. */
-    private static boolean arePair(PrivateKey key, PublicKey owner) throws GeneralSecurityException {
+    /** A port just disconnects on a wrong signature, which would be retried forever. */
+    private static boolean isKeyPair(PrivateKey key, PublicKey publicKey) throws GeneralSecurityException {
         var signature = Signature.getInstance(
-                switch (owner.getAlgorithm()) {
+                switch (publicKey.getAlgorithm()) {
                     case "EC" -> "SHA256withECDSA";
                     case "RSA" -> "SHA256withRSA";
-                    default -> owner.getAlgorithm();
+                    default -> publicKey.getAlgorithm();
                 });
         signature.initSign(key);
         signature.update((byte) 1);
         byte[] signed = signature.sign();
-        signature.initVerify(owner);
+        signature.initVerify(publicKey);
         signature.update((byte) 1);
         return signature.verify(signed);
     }
 
-    /** Java reads only PKCS #8: a key in an older form, behind the algorithm with which the public key begins. */
-    private static byte[] pkcs8(byte[] key, PublicKey owner) {
-        byte[] info = owner.getEncoded();
+    /** Java reads only PKCS #8: this wraps an older key format, with the public key's algorithm. */
+    private static byte[] pkcs8(byte[] key, PublicKey publicKey) {
+        byte[] info = publicKey.getEncoded();
         int from = 2 + (info[1] < 0 ? info[1] & 0x7f : 0);
         byte[] algorithm = Arrays.copyOfRange(info, from, from + 2 + info[from + 1]);
         byte[] version = {2, 1, 0};

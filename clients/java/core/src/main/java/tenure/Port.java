@@ -4,7 +4,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.function.Consumer;
 
-/** One place that speaks the protocol. It is called on the {@link Loop}, and calls back there, always later. */
+/** An endpoint of the protocol. It is called on the {@link EventLoop}, and calls back there, always later. */
 interface Port {
     /** The path is what follows {@code /v1}. */
     record Request(String method, List<String> path, Map<String, String> query) {
@@ -13,15 +13,15 @@ interface Port {
         }
     }
 
-    /** An answer that goes on. After {@code close} nothing is called back. */
+    /** A streaming response. There are no callbacks after {@code close}. */
     interface Stream {
         void close();
     }
 
     /** Calls back exactly once, after {@code millis} at the latest. */
-    void ask(Request request, long millis, Consumer<Json> answer, Consumer<TenureException> failure);
+    void call(Request request, long millis, Consumer<Json> response, Consumer<TenureException> failure);
 
-    /** Gives each whole line, and then why no more come. */
+    /** Delivers each complete line, and then the reason why the stream ended. */
     Stream open(Request request, Consumer<String> line, Consumer<TenureException> end);
 
     /** Lets this port's threads end as soon as they are idle. Thread-safe. */

@@ -6,13 +6,13 @@ import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ThreadLocalRandom;
 
-/** The ports of one client, and whether any answers. Used on the {@link Loop}. */
+/** The ports of one client, and whether any responds. Used on the {@link EventLoop}. */
 final class Ports {
     private final List<Port> all;
     private final Set<Runnable> active = new HashSet<>();
     private boolean closed;
     private int lastGood;
-    private boolean silent;
+    private boolean outageLogged;
 
     Ports(List<Port> all) {
         this.all = List.copyOf(all);
@@ -47,22 +47,22 @@ final class Ports {
     }
 
     /** Begins with the first port, which should be the nearest. */
-    Search fromFirst() {
-        return new Search(0);
+    Picker fromFirst() {
+        return new Picker(0);
     }
 
-    /** For what is over soon, and should not wait each time for a port that is gone. */
-    Search fromLastGood() {
-        return new Search(lastGood);
+    /** For short calls, which should not wait for a dead port each time. */
+    Picker fromLastGood() {
+        return new Picker(lastGood);
     }
 
     /** Goes through the ports in turn. */
-    final class Search {
+    final class Picker {
         private int index;
         private int failures;
-        private int unanswered;
+        private int consecutiveErrors;
 
-        private Search(int index) {
+        private Picker(int index) {
             this.index = index;
         }
 
@@ -70,10 +70,10 @@ final class Ports {
             return all.get(index);
         }
 
-        /** No pause within a round; after it, one that keeps many clients from coming at once. */
-        long pause() {
-            boolean roundIsOver = failures > 0 && failures % all.size() == 0;
-            return roundIsOver ? ThreadLocalRandom.current().nextLong(100, 400) : 0;
+        /** No backoff within a pass over the ports; after it, a jittered one. */
+        long backoffMillis() {
+            boolean passEnded = failures > 0 && failures % all.size() == 0;
+            return passEnded ? ThreadLocalRandom.current().nextLong(100, 400) : 0;
         }
 
         int failures() {
@@ -84,36 +84,36 @@ final class Ports {
             return failures >= all.size();
         }
 
-        void answered() {
-            unanswered = 0;
+        void responded() {
+            consecutiveErrors = 0;
             lastGood = index;
-            if (silent) {
-                silent = false;
-                Loop.log(Level.INFO, "Tenure answers again at " + port(), null);
+            if (outageLogged) {
+                outageLogged = false;
+                EventLoop.log(Level.INFO, "reconnected to Tenure at " + port(), null);
             }
         }
 
-        /** An answer alone does not end the pauses: a port may hang up after each first line. */
-        void works() {
+        /** A response alone does not reset the backoff: a port may disconnect after each first line. */
+        void resetBackoff() {
             failures = 0;
         }
 
-        void failed(TenureException why) {
+        void failed(TenureException cause) {
             failures++;
             index = (index + 1) % all.size();
-            if (why.status() > 0 && why.status() < 500) {
-                unanswered = 0;
-            } else if (why.retryable() && ++unanswered > all.size() && !silent) {
-                silent = true;
-                Loop.log(Level.WARNING, noAnswer(why).getMessage() + ". This client keeps trying", null);
+            if (cause.status() > 0 && cause.status() < 500) {
+                consecutiveErrors = 0;
+            } else if (cause.retryable() && ++consecutiveErrors > all.size() && !outageLogged) {
+                outageLogged = true;
+                EventLoop.log(Level.WARNING, allUnreachable(cause).getMessage() + ". This client keeps trying", null);
             }
         }
     }
 
-    static TenureException noAnswer(TenureException last) {
-        return TenureException.passing(
+    static TenureException allUnreachable(TenureException last) {
+        return TenureException.transientError(
                 TenureException.UNREACHABLE,
-                "no port of Tenure can serve (" + last.getMessage()
+                "no Tenure port is available (" + last.getMessage()
                         + "). Start a node with --http, or name its port in TENURE_HTTP");
     }
 }

@@ -4,7 +4,7 @@ package tenure;
  * A {@link Body} with a result.
  *
  * @param <T> the result
- * @param <E> what it throws besides
+ * @param <E> the checked exception that it may throw
  */
 @FunctionalInterface
 public interface Task<T, E extends Exception> {

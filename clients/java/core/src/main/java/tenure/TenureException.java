@@ -1,6 +1,6 @@
 package tenure;
 
-/** A port has refused, none answers, or a setting cannot work. The message says what happened, why, and what to do. */
+/** A port rejected a request, none responds, or a setting is invalid. The message includes advice. */
 public final class TenureException extends RuntimeException {
     static final String UNREACHABLE = "unreachable";
     private static final long serialVersionUID = 1;
@@ -16,41 +16,41 @@ public final class TenureException extends RuntimeException {
         this.retryable = retryable;
     }
 
-    /** What another try will not mend. */
-    static TenureException lasting(String code, String message) {
+    /** An error that a retry cannot fix. */
+    static TenureException permanent(String code, String message) {
         return new TenureException(code, message, 0, false);
     }
 
-    /** What another try may mend. */
-    static TenureException passing(String code, String message) {
+    /** An error that a retry may fix. */
+    static TenureException transientError(String code, String message) {
         return new TenureException(code, message, 0, true);
     }
 
     static TenureException unreachable(Port port, String why) {
-        return passing(UNREACHABLE, port + ": " + why);
+        return transientError(UNREACHABLE, port + ": " + why);
     }
 
-    /** An answer other than 200, also from something on the way, which has words of its own. */
-    static TenureException refusal(Port port, int status, Json problem) {
-        boolean passes = status >= 500 || status == 408 || status == 429 || problem.flag("retryable");
+    /** A status other than 200, from a port or from a proxy. */
+    static TenureException fromResponse(Port port, int status, Json problem) {
+        boolean retryable = status >= 500 || status == 408 || status == 429 || problem.flag("retryable");
         if (problem.text("code").isEmpty()) {
-            String message = port + " answers " + status + ", and not as Tenure does. See what stands at that address";
-            return new TenureException("other", message, status, passes);
+            String message = port + " responded with " + status + ", but is not a Tenure port. Check the address";
+            return new TenureException("other", message, status, retryable);
         }
-        String words = problem.text("title") + ": " + problem.text("detail") + ". " + problem.text("next");
-        return new TenureException(problem.text("code"), port + ": " + words, status, passes);
+        String text = problem.text("title") + ": " + problem.text("detail") + ". " + problem.text("next");
+        return new TenureException(problem.text("code"), port + ": " + text, status, retryable);
     }
 
-    /** A stable word for the cause, such as {@code unauthorized} or {@code unreachable}. */
+    /** A stable code for the cause, such as {@code unauthorized} or {@code unreachable}. */
     public String code() {
         return code;
     }
 
-    boolean is(String word) {
-        return code.equals(word);
+    boolean is(String expected) {
+        return code.equals(expected);
     }
 
-    /** The status of the answer; 0 if there was none. */
+    /** The HTTP status; 0 if there was none. */
     int status() {
         return status;
     }

@@ -6,10 +6,10 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 
-/** How this process names itself to a port. */
+/** How this process identifies itself to a port. */
 final class ThisProcess {
     static final long PID = ProcessHandle.current().pid();
-    /** Tells it from earlier processes with its number; null where there is no {@code /proc}. */
+    /** Its start time, which tells it from earlier processes with this pid; null where there is no {@code /proc}. */
     static final String STARTED = started();
     /** Its machine and pid namespace; null where there is no {@code /proc}. */
     static final String HOST = host();
@@ -48,7 +48,7 @@ final class ThisProcess {
 
     private static String proc(String name) {
         try (var file = Files.newInputStream(Path.of("/proc", name))) {
-            // In one read: some of these files give nothing at a later offset.
+            // In one read: some of these files return nothing at a later offset.
             byte[] bytes = new byte[4096];
             return new String(bytes, 0, Math.max(0, file.read(bytes)), StandardCharsets.ISO_8859_1);
         } catch (IOException e) {

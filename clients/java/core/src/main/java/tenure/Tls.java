@@ -19,7 +19,7 @@ import javax.net.ssl.TrustManager;
 import javax.net.ssl.TrustManagerFactory;
 import javax.net.ssl.X509ExtendedKeyManager;
 
-/** Whom a client trusts, and what it shows. */
+/** Builds the TLS context from PEM files. */
 final class Tls {
     private Tls() {}
 
@@ -27,11 +27,11 @@ final class Tls {
     static SSLContext context(Path ca, Path certificate, Path key) {
         try {
             var context = SSLContext.getInstance("TLS");
-            KeyManager[] own = certificate == null ? null : new KeyManager[] {new Identity(certificate, key)};
-            context.init(own, ca == null ? null : trust(ca), null);
+            KeyManager[] keyManagers = certificate == null ? null : new KeyManager[] {new Identity(certificate, key)};
+            context.init(keyManagers, ca == null ? null : trust(ca), null);
             return context;
         } catch (GeneralSecurityException | IOException e) {
-            throw TenureException.lasting("settings", "this JVM cannot set up TLS: " + e + ". See its java.security");
+            throw TenureException.permanent("settings", "this JVM cannot set up TLS: " + e + ". See its java.security");
         }
     }
 
@@ -46,32 +46,32 @@ final class Tls {
         return factory.getTrustManagers();
     }
 
-    /** A failure of TLS that no other try will mend; else null. */
-    static TenureException distrust(Port port, Throwable error) {
+    /** A failure of TLS that a retry cannot fix; else null. */
+    static TenureException certificateError(Port port, Throwable error) {
         for (Throwable cause = error; cause != null; cause = cause.getCause()) {
-            String said = String.valueOf(cause.getMessage());
+            String message = String.valueOf(cause.getMessage());
             if (cause instanceof CertificateException) {
-                return TenureException.lasting(
+                return TenureException.permanent(
                         "certificate",
-                        "cannot trust the certificate of " + port + ": " + said
+                        "cannot trust the certificate of " + port + ": " + message
                                 + ". Name its CA in TENURE_HTTP_CA or ca(), and use a host name that it lists");
             }
             if (cause instanceof SSLException
-                    && said.matches(".*fatal alert: (.*certificate.*|unknown_ca|decrypt_error)")) {
-                return TenureException.lasting(
+                    && message.matches(".*fatal alert: (.*certificate.*|unknown_ca|decrypt_error)")) {
+                return TenureException.permanent(
                         "certificate",
-                        port + " refuses the certificate of this client: " + said
+                        port + " refuses the certificate of this client: " + message
                                 + ". Name one of its CA in TENURE_HTTP_CERT and TENURE_HTTP_KEY, or certificate()");
             }
-            if (cause instanceof SSLException && said.contains("plaintext connection")) {
-                return TenureException.lasting(
+            if (cause instanceof SSLException && message.contains("plaintext connection")) {
+                return TenureException.permanent(
                         "settings", port + " does not speak TLS. Write http://, or give that port --http-certs");
             }
         }
         return null;
     }
 
-    /** A client certificate that is read anew for each handshake, since such files are renewed in place. */
+    /** A client certificate that is re-read for each handshake, since such files are renewed in place. */
     private static final class Identity extends X509ExtendedKeyManager {
         private record Pair(X509Certificate[] chain, PrivateKey key) {}
 
@@ -103,7 +103,7 @@ final class Tls {
             try {
                 last = read();
             } catch (TenureException e) {
-                Loop.log(Level.WARNING, e.getMessage() + ". The former certificate is shown", null);
+                EventLoop.log(Level.WARNING, e.getMessage() + ". The previous certificate is used", null);
             }
             Pair pair = last;
             chosen.set(pair);

@@ -3,9 +3,9 @@ package tenure;
 import java.util.Optional;
 
 /**
- * How an election stands.
+ * The state of an election.
  *
- * @param isKnown false while no store answers; then somebody may lead all the same
+ * @param isKnown false while no store responds; there may still be a leader
  * @param leader empty if the election is vacant, or if that is not known
  */
 public record View(boolean isKnown, Optional<Leader> leader) {
@@ -21,12 +21,12 @@ public record View(boolean isKnown, Optional<Leader> leader) {
      */
     public record Leader(String id, long token, String value) {}
 
-    static View of(Json told) {
-        Json leader = told.object("leader");
+    static View of(Json json) {
+        Json leader = json.object("leader");
         Long token = leader.number("token");
-        if (told.text("view").equals("led") && token != null) {
+        if (json.text("view").equals("led") && token != null) {
             return new View(true, Optional.of(new Leader(leader.text("id"), token, leader.text("value"))));
         }
-        return told.text("view").equals("vacant") ? VACANT : UNKNOWN;
+        return json.text("view").equals("vacant") ? VACANT : UNKNOWN;
     }
 }

@@ -19,10 +19,10 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
-import tenure.stage.Events;
-import tenure.stage.Node;
+import tenure.support.Events;
+import tenure.support.Node;
 
-/** Played at a real node and at the store in memory, so that a test which passes at the one says something. */
+/** Runs against both a real node and MemoryStore, which shows that they behave alike. */
 abstract class CampaignCases {
     final String election = "team/" + UUID.randomUUID();
     final Events events = new Events();
@@ -69,7 +69,7 @@ abstract class CampaignCases {
         };
     }
 
-    /** Gives a, which leads while b waits. */
+    /** Returns a, which leads while b waits. */
     private Campaign leaderAndSuccessor() throws InterruptedException {
         var a = campaign("a");
         a.start(slow("a"));
@@ -88,7 +88,7 @@ abstract class CampaignCases {
     }
 
     @Test
-    void aFinishedBodyGivesItsResultAndItsLeadershipIsOver() throws Exception {
+    void finishedBodyReturnsResultAndReleases() throws Exception {
         Leadership kept = campaign("a").call(leadership -> leadership).orElseThrow();
         assertFalse(kept.check());
         assertEquals(Duration.ZERO, kept.remaining());
@@ -96,7 +96,7 @@ abstract class CampaignCases {
     }
 
     @Test
-    void theErrorOfABodyComesOutAsItIsAfterTheRelease() throws Exception {
+    void bodyErrorIsRethrownAfterRelease() throws Exception {
         for (Exception thrown : List.of(new IOException("disk"), new CancellationException())) {
             assertSame(thrown, assertThrows(Exception.class, () -> campaign("a").lead(leadership -> {
                 throw thrown;
@@ -108,7 +108,7 @@ abstract class CampaignCases {
     @Test
     void closeWaitsForTheBody() throws Exception {
         var a = leaderAndSuccessor();
-        var closed = Events.aside(() -> {
+        var closed = Events.inBackground(() -> {
             a.close();
             return mayReturn.isDone();
         });
@@ -118,10 +118,10 @@ abstract class CampaignCases {
     }
 
     @Test
-    void anInterruptOfTheCallerWaitsForTheBody() throws Exception {
+    void interruptOfTheCallerWaitsForTheBody() throws Exception {
         var a = campaign("a");
         var caller = new CompletableFuture<Thread>();
-        var ended = Events.aside(() -> {
+        var ended = Events.inBackground(() -> {
             caller.complete(Thread.currentThread());
             assertThrows(InterruptedException.class, () -> a.lead(slow("a")));
             return mayReturn.isDone();
@@ -144,7 +144,7 @@ abstract class CampaignCases {
     }
 
     @Test
-    void aLossLeavesNoTime() throws Exception {
+    void lossLeavesNoTime() throws Exception {
         leaderAndSuccessor();
         lose();
         Events.until("no time is left", () -> leaderships.get(0).remaining().isZero());
@@ -152,7 +152,7 @@ abstract class CampaignCases {
     }
 
     @Test
-    void aBodyThatOnlyChecksIsStoppedToo() throws Exception {
+    void bodyThatOnlyChecksIsStoppedToo() throws Exception {
         var a = campaign("a");
         var end = a.start(leadership -> {
             events.add("leads");
@@ -169,7 +169,7 @@ abstract class CampaignCases {
     }
 
     @Test
-    void aBodyMayCloseItsCampaign() throws Exception {
+    void bodyMayCloseItsCampaign() throws Exception {
         var a = campaign("a");
         assertEquals(Outcome.STOPPED, a.lead(leadership -> {
             a.close();
@@ -178,15 +178,15 @@ abstract class CampaignCases {
     }
 
     @Test
-    void aTryIsSkippedWhileAnotherLeadsAndIsNotRepeated() throws Exception {
+    void tryIsSkippedWhileAnotherLeadsAndIsNotRepeated() throws Exception {
         var a = campaign("a");
-        var tried = Events.aside(() -> a.tryLead(slow("a")));
+        var tried = Events.inBackground(() -> a.tryLead(slow("a")));
         events.expect("a leads");
         assertThrows(IllegalStateException.class, () -> a.start(leadership -> {}));
         assertEquals(Outcome.SKIPPED, campaign("b").tryLead(leadership -> fail()));
         assertEquals(Outcome.SKIPPED, campaign("a").tryLead(leadership -> fail()));
         var patient = campaign(Node.LONG.id("c").patience(Duration.ofMinutes(1)));
-        var waited = Events.aside(() -> patient.tryLead(leadership -> {}));
+        var waited = Events.inBackground(() -> patient.tryLead(leadership -> {}));
         mayReturn.complete(null);
         leaderships.get(0).handOver();
         assertEquals(Outcome.STOPPED, tried.get());
@@ -194,7 +194,7 @@ abstract class CampaignCases {
     }
 
     @Test
-    void aSlotRunsOnceAndNeverAfterALaterOne() throws Exception {
+    void slotRunsOnceAndNeverAfterALaterOne() throws Exception {
         assertEquals(Outcome.FINISHED, campaign("a").oncePer("2027-01-02T03:00", leadership -> {}));
         assertEquals(Outcome.SKIPPED, campaign("b").oncePer("2027-01-02T03:00", leadership -> fail()));
         assertEquals(Outcome.SKIPPED, campaign("b").oncePer("2027-01-01T03:00", leadership -> fail()));
@@ -214,7 +214,7 @@ abstract class CampaignCases {
     }
 
     @Test
-    void anObserverSeesWhoLeads() throws Exception {
+    void observerSeesWhoLeads() throws Exception {
         assertEquals(View.VACANT, client().view(election));
         var observer = client().observe(election);
         assertEquals(Optional.of(View.VACANT), observer.next());
@@ -229,14 +229,14 @@ abstract class CampaignCases {
         mayReturn.complete(null);
         a.close();
         assertEquals(Optional.of(View.VACANT), observer.next());
-        var waits = Events.aside(observer::next);
+        var waits = Events.inBackground(observer::next);
         observer.close();
         assertEquals(Optional.empty(), waits.get());
     }
 
     @Test
-    void aBadNameEndsTheCampaign() {
-        var refusal = assertThrows(TenureException.class, () -> campaign("a b").lead(leadership -> fail()));
-        assertTrue(refusal.getMessage().contains("letters, digits"), refusal.getMessage());
+    void badNameEndsTheCampaign() {
+        var error = assertThrows(TenureException.class, () -> campaign("a b").lead(leadership -> fail()));
+        assertTrue(error.getMessage().contains("letters, digits"), error.getMessage());
     }
 }

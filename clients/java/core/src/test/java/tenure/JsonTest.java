@@ -12,7 +12,7 @@ class JsonTest {
             + " \"o\": {\"l\": [\"x\", true]}, \"f\": -1.5e3, \"n\": null }";
 
     @Test
-    void tokensKeepAllTheirBitsAndOtherNumbersAreNone() {
+    void tokensKeep64BitsAndOtherNumbersAreNull() {
         Json json = Json.parse(WHOLE);
         assertEquals("18446744073709551615", Long.toUnsignedString(json.number("t")));
         assertEquals("a\"ü\n", json.text("s"));
@@ -23,12 +23,12 @@ class JsonTest {
     }
 
     @Test
-    void whatIsCutOrStrangeIsNothing() {
+    void malformedInputIsInvalid() {
         for (int length = 0; length < WHOLE.length(); length++) {
-            assertSame(Json.NOTHING, Json.parse(WHOLE.substring(0, length)));
+            assertSame(Json.INVALID, Json.parse(WHOLE.substring(0, length)));
         }
         for (String text : List.of("[]", "{}{}", "{\"a\":\"\\x\"}", "{\"a\":}", "{\"a\":" + "[".repeat(60_000))) {
-            assertSame(Json.NOTHING, Json.parse(text));
+            assertSame(Json.INVALID, Json.parse(text));
         }
     }
 }

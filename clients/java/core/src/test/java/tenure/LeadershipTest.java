@@ -13,44 +13,44 @@ class LeadershipTest {
     private final Deadline far = Deadline.in(HOUR);
 
     @Test
-    void sleepEndsItAlthoughTheSteadyClockStoodStill() {
+    void suspendExpiresTheLease() {
         assertTrue(new Leadership(1, far, 0).check());
-        assertFalse(new Leadership(1, new Deadline(far.steadyNanos(), far.wallMillis() - 2 * HOUR), 0).check());
+        assertFalse(new Leadership(1, new Deadline(far.monotonicNanos(), far.wallMillis() - 2 * HOUR), 0).check());
     }
 
     @Test
-    void aWallClockThatWasSetBackGivesNoTime() {
-        assertFalse(new Leadership(1, new Deadline(Deadline.past().steadyNanos(), far.wallMillis()), 0).check());
+    void wallClockThatWasSetBackGivesNoTime() {
+        assertFalse(new Leadership(1, new Deadline(Deadline.past().monotonicNanos(), far.wallMillis()), 0).check());
     }
 
     @Test
-    void theStopTimeIsLeftForCleaningUp() {
+    void stopTimeIsLeftForCleaningUp() {
         var leadership = new Leadership(1, far, HOUR);
         assertFalse(leadership.check());
         assertTrue(leadership.remaining().toMinutes() > 50);
     }
 
     @Test
-    void aRenewalAfterTheDeadlineRevivesNothingEvenIfNobodyLooked() {
+    void lateRenewalDoesNotReviveLeadership() {
         var leadership = new Leadership(1, Deadline.past(), 0);
-        leadership.lastUntil(far);
+        leadership.setDeadline(far);
         assertFalse(leadership.check());
         assertEquals(Duration.ZERO, leadership.remaining());
     }
 
     @Test
-    void aBodyThatReturnsLateHasNotFinished() {
+    void bodyThatReturnsLateHasNotFinished() {
         var leadership = new Leadership(1, far, 0);
         assertTrue(leadership.enter());
-        leadership.lastUntil(Deadline.past());
+        leadership.setDeadline(Deadline.past());
         assertFalse(leadership.leave());
     }
 
     @Test
-    void aBodyIsInterruptedOnce() {
+    void bodyIsInterruptedOnce() {
         var leadership = new Leadership(1, far, 0);
         leadership.enter();
-        leadership.lastUntil(Deadline.past());
+        leadership.setDeadline(Deadline.past());
         assertFalse(leadership.check());
         assertTrue(Thread.interrupted());
         leadership.stop();

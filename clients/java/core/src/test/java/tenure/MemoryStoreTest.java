@@ -6,7 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.util.concurrent.CompletableFuture;
 import org.junit.jupiter.api.Test;
-import tenure.stage.Events;
+import tenure.support.Events;
 
 class MemoryStoreTest extends CampaignCases {
     private final MemoryStore store = new MemoryStore();
@@ -32,7 +32,7 @@ class MemoryStoreTest extends CampaignCases {
     }
 
     @Test
-    void whatIsPlayedHasHappenedOnReturn() throws Exception {
+    void simulatedEventsApplyBeforeReturning() throws Exception {
         assertFalse(store.lose(election));
         var given = new CompletableFuture<Leadership>();
         try (var campaign = client().campaign(election)) {

@@ -19,11 +19,11 @@ import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
-import tenure.stage.Events;
-import tenure.stage.Node;
-import tenure.stage.Relay;
+import tenure.support.Events;
+import tenure.support.Node;
+import tenure.support.TcpProxy;
 
-/** The common cases at a real node, and what takes a network or a process. Freezes are in the shared cases. */
+/** The common cases at a real node, and those that need a network or a process. Pauses are in the shared cases. */
 class NodeTest extends CampaignCases {
     private static Node node;
     private static Client client;
@@ -64,8 +64,8 @@ class NodeTest extends CampaignCases {
         int count = 100;
         var lead = new CountDownLatch(count);
         var campaigns = new ArrayList<Campaign>();
-        try (var relay = new Relay(node)) {
-            Client near = relay.client();
+        try (var proxy = new TcpProxy(node)) {
+            Client near = proxy.client();
             long before = ownThreads();
             for (int n = 0; n < count; n++) {
                 campaigns.add(near.campaign(election + n, Options.defaults().ttl(Duration.ofSeconds(20))));
@@ -75,33 +75,33 @@ class NodeTest extends CampaignCases {
                 });
             }
             lead.await();
-            int connections = relay.connections();
-            int checks = relay.checks();
-            Events.until("each has checked", () -> relay.checks() > checks + count);
-            assertTrue(relay.connections() - connections <= 10, relay.connections() - connections + " more");
+            int connections = proxy.connections();
+            int checks = proxy.checks();
+            Events.until("each has checked", () -> proxy.checks() > checks + count);
+            assertTrue(proxy.connections() - connections <= 10, proxy.connections() - connections + " more");
             assertTrue(ownThreads() - before <= count + 10, ownThreads() - before + " threads");
             campaigns.forEach(Campaign::close);
         }
     }
 
     @Test
-    void noCheckWaitsBehindQuestionsThatGetNoAnswer() throws Exception {
-        try (var relay = new Relay(node)) {
-            relay.swallow("/elections/slow ");
+    void checksAreNotBlockedByHangingViewRequests() throws Exception {
+        try (var proxy = new TcpProxy(node)) {
+            proxy.blackhole("/elections/slow ");
             var port = new HttpPort(
-                    relay.url(),
+                    proxy.url(),
                     HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build(),
                     () -> null);
-            var check = new Application(election, "a", Node.LONG, false, null).check("");
-            Loop.run(() -> {
+            var check = new CandidateSpec(election, "a", Node.LONG, false, null).check("");
+            EventLoop.run(() -> {
                 for (int n = 0; n < 8; n++) {
-                    port.ask(
+                    port.call(
                             Port.Request.get("elections", "slow"),
                             100_000,
-                            answer -> {},
-                            why -> events.add("a question has ended"));
+                            response -> {},
+                            why -> events.add("a view request has ended"));
                 }
-                port.ask(check, 50_000, answer -> {}, why -> events.add(why.code()));
+                port.call(check, 50_000, response -> {}, why -> events.add(why.code()));
             });
             events.expect("no_candidate");
         }
@@ -114,20 +114,20 @@ class NodeTest extends CampaignCases {
     }
 
     @Test
-    void silenceIsLoggedOnceAndSoIsItsEnd() throws Exception {
+    void outageAndRecoveryAreLoggedOnce() throws Exception {
         var logger = Logger.getLogger("tenure");
-        try (var relay = new Relay(node);
-                var campaign = relay.client().campaign(election, Node.LONG)) {
+        try (var proxy = new TcpProxy(node);
+                var campaign = proxy.client().campaign(election, Node.LONG)) {
             logger.setFilter(record -> {
-                if (record.getMessage().contains(relay.url())) {
+                if (record.getMessage().contains(proxy.url())) {
                     events.add(record.getLevel().getName());
                 }
                 return true;
             });
-            relay.cut();
+            proxy.cut();
             var end = campaign.start(leadership -> {});
-            Events.until("it has tried often", () -> relay.connections() > 12);
-            relay.heal();
+            Events.until("it has tried often", () -> proxy.connections() > 12);
+            proxy.heal();
             assertEquals(Outcome.FINISHED, end.get());
             events.expect("WARNING", "INFO");
             events.expectNothing();
@@ -138,31 +138,31 @@ class NodeTest extends CampaignCases {
 
     @Test
     void unknownIsNeitherSkippedNorVacant() throws Exception {
-        try (var relay = new Relay(node);
+        try (var proxy = new TcpProxy(node);
                 var campaign =
-                        relay.client().campaign(election, Options.defaults().ttl(Duration.ofSeconds(1)))) {
-            relay.cut();
+                        proxy.client().campaign(election, Options.defaults().ttl(Duration.ofSeconds(1)))) {
+            proxy.cut();
             assertEquals(
                     "unreachable",
                     assertThrows(TenureException.class, () -> campaign.tryLead(it -> fail()))
                             .code());
             assertEquals(
                     "unreachable",
-                    assertThrows(TenureException.class, () -> relay.client().view(election))
+                    assertThrows(TenureException.class, () -> proxy.client().view(election))
                             .code());
             assertEquals(
                     View.VACANT,
-                    Client.builder().urls(relay.url(), node.url()).build().view(election));
+                    Client.builder().urls(proxy.url(), node.url()).build().view(election));
         }
     }
 
     @Test
-    void aSlotWhoseAnswerWasLostIsNotCalledSkipped() throws Exception {
-        try (var relay = new Relay(node);
-                var campaign = relay.client().campaign(election, Node.LONG)) {
-            relay.lose("\"contends\"");
-            var doubt = assertThrows(TenureException.class, () -> campaign.oncePer("1", it -> fail()));
-            assertEquals("unknown_outcome", doubt.code());
+    void slotWithLostResponseIsNotASkip() throws Exception {
+        try (var proxy = new TcpProxy(node);
+                var campaign = proxy.client().campaign(election, Node.LONG)) {
+            proxy.lose("\"contends\"");
+            var error = assertThrows(TenureException.class, () -> campaign.oncePer("1", it -> fail()));
+            assertEquals("unknown_outcome", error.code());
         }
     }
 
@@ -197,26 +197,26 @@ class NodeTest extends CampaignCases {
     }
 
     @Test
-    void anObserverSaysWhenItDoesNotKnow() throws Exception {
-        try (var relay = new Relay(node);
-                var observer = relay.client().observe(election)) {
+    void observerReportsUnknownWhileDisconnected() throws Exception {
+        try (var proxy = new TcpProxy(node);
+                var observer = proxy.client().observe(election)) {
             assertEquals(Optional.of(View.VACANT), observer.next());
-            relay.cut();
+            proxy.cut();
             assertEquals(Optional.of(View.UNKNOWN), observer.next());
-            relay.heal();
+            proxy.heal();
             assertEquals(Optional.of(View.VACANT), observer.next());
         }
     }
 
     @Test
-    void aPathBehindTheHostIsKept() {
-        var astray = Client.builder().urls(node.url() + "/behind/").build();
-        var refusal = assertThrows(TenureException.class, () -> astray.view(election));
-        assertEquals("no_page", refusal.code());
+    void urlPathPrefixIsKept() {
+        var prefixed = Client.builder().urls(node.url() + "/behind/").build();
+        var error = assertThrows(TenureException.class, () -> prefixed.view(election));
+        assertEquals("no_page", error.code());
     }
 
     @Test
-    void aBodyThatCallsExitDoesNotWaitForItself() throws Exception {
+    void bodyThatCallsExitDoesNotWaitForItself() throws Exception {
         Process process = child("exit");
         try {
             assertTrue(process.waitFor(60, TimeUnit.SECONDS), "close() in the shutdown hook waits for ever");
@@ -230,8 +230,8 @@ class NodeTest extends CampaignCases {
     @Test
     void deathFreesNothingIfTheWorkMayOutliveTheProcess() throws Exception {
         assertEquals(7, child("halt").waitFor());
-        var patient = Node.LONG.patience(Duration.ofSeconds(1));
-        assertEquals(Outcome.SKIPPED, client.campaign(election, patient).tryLead(leadership -> fail()));
+        var waiting = Node.LONG.patience(Duration.ofSeconds(1));
+        assertEquals(Outcome.SKIPPED, client.campaign(election, waiting).tryLead(leadership -> fail()));
         assertFalse(client.view(election).leader().isEmpty());
     }
 
@@ -252,9 +252,9 @@ class NodeTest extends CampaignCases {
 
     /** A process whose body ends it. */
     static final class Child {
-        public static void main(String[] words) throws InterruptedException {
-            boolean exits = words[2].equals("exit");
-            var campaign = Client.builder().urls(words[0]).build().campaign(words[1], Node.LONG.endsWithProcess(exits));
+        public static void main(String[] args) throws InterruptedException {
+            boolean exits = args[2].equals("exit");
+            var campaign = Client.builder().urls(args[0]).build().campaign(args[1], Node.LONG.endsWithProcess(exits));
             Runtime.getRuntime().addShutdownHook(new Thread(campaign::close));
             campaign.lead(leadership -> {
                 if (exits) {

@@ -40,22 +40,22 @@ class SettingsTest {
         "127.0.0.1:99999, HOST:PORT",
         "',', empty"
     })
-    void aUrlThatCannotWorkIsRefusedWithItsCause(String url, String cause) {
+    void invalidUrlIsRejectedWithCause(String url, String cause) {
         refused(new Client.Builder(Map.of("TENURE_HTTP", url)), cause);
     }
 
     @ParameterizedTest
     @ValueSource(strings = {"UTF-8", "UTF-16LE", "UTF-16BE"})
-    void aTokenFileIsReadAsPeopleSaveIt(String encoding) throws IOException {
+    void tokenFileEncodingsAreAccepted(String encoding) throws IOException {
         Path file = home.resolve("token");
         Files.writeString(file, "\ufeff# für den Port\r\n\r\n  hunter2 \r\n", Charset.forName(encoding));
-        assertEquals("hunter2", SavedFile.token(file));
+        assertEquals("hunter2", TextFile.token(file));
         Files.writeString(file, "\ufeff#hunter2\n", Charset.forName(encoding));
-        assertEquals("#hunter2", SavedFile.token(file));
+        assertEquals("#hunter2", TextFile.token(file));
     }
 
     @Test
-    void filesThatCannotWorkAreRefusedAtOnce() throws IOException {
+    void invalidFilesAreRejectedEarly() throws IOException {
         String file = Files.writeString(home.resolve("file"), "hunter2 hunter2").toString();
         refused(new Client.Builder(Map.of("TENURE_HTTP_TOKEN_FILE", file)), "one word");
         refused(new Client.Builder(Map.of("TENURE_HTTP_TOKEN_FILE", file + "x")), "no such file");
@@ -65,22 +65,22 @@ class SettingsTest {
     }
 
     @Test
-    void aLeaseHasBounds() {
+    void leaseHasBounds() {
         assertThrows(IllegalArgumentException.class, () -> Options.defaults().ttl(Duration.ZERO));
         assertThrows(IllegalArgumentException.class, () -> Options.defaults().ttl(Duration.ofDays(2)));
     }
 
     @Test
-    void aPortIsSentOnlyWhatItLists() {
-        var application = new Application("e", "a", Options.defaults(), false, null);
+    void onlyListedParametersAreSent() {
+        var application = new CandidateSpec("e", "a", Options.defaults(), false, null);
         assertEquals(
                 Set.of("checks", "ttl_ms"),
                 application.put(List.of(), null, 1).query().keySet());
     }
 
     @Test
-    void aTenureThatGoesOnTakesNoSlotAgain() {
-        var application = new Application("e", "a", Options.defaults(), true, "slot");
+    void resumeDoesNotTakeTheSlotAgain() {
+        var application = new CandidateSpec("e", "a", Options.defaults(), true, "slot");
         var query =
                 application.put(List.of("slot", "wait_ms", "resume"), "key", 1).query();
         assertEquals(Set.of("checks", "ttl_ms", "resume"), query.keySet());

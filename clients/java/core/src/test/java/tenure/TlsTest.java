@@ -21,9 +21,9 @@ import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
-import tenure.stage.Node;
+import tenure.support.Node;
 
-/** A node that lets in a token, and the certificates ec, rsa and ed. */
+/** A node that accepts a token, and the certificates ec, rsa and ed. */
 class TlsTest {
     private static final String SECRET = "0123456789abcdefghijklmn";
 
@@ -47,10 +47,10 @@ class TlsTest {
     }
 
     private static String issue(String name, String algorithm) throws Exception {
-        String words = " -J-XX:TieredStopAtLevel=1 -genkeypair -storetype JKS -storepass secret -keypass secret"
+        String args = " -J-XX:TieredStopAtLevel=1 -genkeypair -storetype JKS -storepass secret -keypass secret"
                 + " -alias a -ext san=ip:127.0.0.1 -keystore " + name + ".jks -dname CN=" + name + " -keyalg "
                 + algorithm;
-        String[] command = words.split(" ");
+        String[] command = args.split(" ");
         command[0] = Path.of(System.getProperty("java.home"), "bin", "keytool").toString();
         assertEquals(
                 0, new ProcessBuilder(command).directory(home.toFile()).start().waitFor());
@@ -103,7 +103,7 @@ class TlsTest {
 
     @ParameterizedTest
     @CsvSource({"ec.crt, ec.key", "rsa.crt, rsa.key", "ed.crt, ed.key", "ec.older, ec.older", "rsa.older, rsa.older"})
-    void eachKindOfKeyLetsIn(String certificate, String key) throws InterruptedException {
+    void eachKeyTypeAuthenticates(String certificate, String key) throws InterruptedException {
         leads(showing(home.resolve(certificate), home.resolve(key)));
     }
 
@@ -118,7 +118,7 @@ class TlsTest {
     }
 
     @Test
-    void aRenewedCertificateIsShown() throws Exception {
+    void renewedCertificateIsUsed() throws Exception {
         Path certificate = Files.copy(home.resolve("tls.crt"), home.resolve("renewed.crt"));
         Path key = Files.copy(home.resolve("tls.key"), home.resolve("renewed.key"));
         Client client = showing(certificate, key);
@@ -129,7 +129,7 @@ class TlsTest {
     }
 
     @Test
-    void aTokenFileIsReadAnew() throws IOException, InterruptedException {
+    void tokenFileIsReloaded() throws IOException, InterruptedException {
         Path file = Files.writeString(home.resolve("own-token"), SECRET + "x");
         Client client = trusting().tokenFile(file).build();
         refused("the token is wrong", () -> leads(client));
@@ -139,7 +139,7 @@ class TlsTest {
     }
 
     @Test
-    void whatCannotBeTrustedEndsTheCampaign() {
+    void untrustedCertificateEndsTheCampaign() {
         refused(
                 "TENURE_HTTP_CA",
                 () -> leads(trusting().ca(home.resolve("ec.crt")).build()));

@@ -17,7 +17,7 @@ import tenure.Options;
 import tenure.Outcome;
 import tenure.Tenure;
 
-/** The worker of the shared cases. It stands in a package of its own, so that it can use only what is public. */
+/** The worker of the shared cases. It has its own package, so it can use only the public API. */
 public final class Worker {
     private static final Set<String> SWITCHES = Set.of("--rude", "--try", "--kill", "--fork");
 
@@ -27,16 +27,16 @@ public final class Worker {
     private final CompletableFuture<Integer> exitCode = new CompletableFuture<>();
     private volatile boolean wasBusy;
 
-    private Worker(String[] words) {
-        var rest = List.of(words).listIterator(1);
+    private Worker(String[] args) {
+        var rest = List.of(args).listIterator(1);
         while (rest.hasNext()) {
             String flag = rest.next();
             flags.put(flag, SWITCHES.contains(flag) ? "" : rest.next());
         }
     }
 
-    public static void main(String[] words) {
-        var worker = new Worker(words);
+    public static void main(String[] args) {
+        var worker = new Worker(args);
         if (worker.flags.containsKey("--kill") || worker.flags.containsKey("--fork")) {
             System.err.println("Java 17 has neither a kernel timer for a hard stop nor fork");
             System.exit(3);
@@ -45,7 +45,7 @@ public final class Worker {
         say("started", 0, Instant.now());
         int code = 1;
         try {
-            worker.run(words[0]);
+            worker.run(args[0]);
             say("left", 0, Instant.now());
             code = 0;
         } catch (ExecutionException e) {

@@ -77,24 +77,26 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
      */
     @Override
     public Optional<SimpleLock> lock(LockConfiguration configuration) {
-        var hold = new Hold(configuration);
+        var heldLock = new HeldLock(configuration);
         Instant tick = ClockProvider.now();
-        var attempt = new Thread(() -> hold.attempt(configuration, tick), "tenure-shedlock");
+        var attempt = new Thread(() -> heldLock.attempt(configuration, tick), "tenure-shedlock");
         attempt.setDaemon(true);
         attempt.start();
         try {
-            if (hold.taken.get()) {
-                return Optional.of(new Handle(hold));
+            if (heldLock.taken.get()) {
+                return Optional.of(new Handle(heldLock));
             }
-            LOG.log(Level.INFO, "skipping " + hold.name + ": it is locked");
+            LOG.log(Level.INFO, "skipping " + heldLock.name + ": it is locked");
             return Optional.empty();
         } catch (InterruptedException e) {
-            hold.unlock();
+            heldLock.unlock();
             Thread.currentThread().interrupt();
-            throw new LockException("interrupted while taking the lock " + hold.name, e);
+            throw new LockException("interrupted while taking the lock " + heldLock.name, e);
         } catch (ExecutionException e) {
             throw new LockException(
-                    "cannot take the lock " + hold.name + ": " + e.getCause().getMessage(), e.getCause());
+                    "cannot take the lock " + heldLock.name + ": "
+                            + e.getCause().getMessage(),
+                    e.getCause());
         }
     }
 
@@ -147,36 +149,37 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
      * after a failed extension, so that the end of the task still releases.
      */
     private static final class Handle implements SimpleLock {
-        private final Hold hold;
+        private final HeldLock heldLock;
         private boolean used;
 
-        Handle(Hold hold) {
-            this.hold = hold;
+        Handle(HeldLock heldLock) {
+            this.heldLock = heldLock;
         }
 
         @Override
         public synchronized void unlock() {
             requireUnused();
             used = true;
-            hold.unlock();
+            heldLock.unlock();
         }
 
         @Override
         public synchronized Optional<SimpleLock> extend(Duration lockAtMostFor, Duration lockAtLeastFor) {
             requireUnused();
-            used = hold.extend(new LockConfiguration(ClockProvider.now(), hold.name, lockAtMostFor, lockAtLeastFor));
-            return used ? Optional.of(new Handle(hold)) : Optional.empty();
+            used = heldLock.extend(
+                    new LockConfiguration(ClockProvider.now(), heldLock.name, lockAtMostFor, lockAtLeastFor));
+            return used ? Optional.of(new Handle(heldLock)) : Optional.empty();
         }
 
         private void requireUnused() {
             if (used) {
-                throw new IllegalStateException("the lock " + hold.name + " was already unlocked or extended");
+                throw new IllegalStateException("the lock " + heldLock.name + " was already unlocked or extended");
             }
         }
     }
 
     /** One lock, from the attempt to its release. */
-    private final class Hold {
+    private final class HeldLock {
         final CompletableFuture<Boolean> taken = new CompletableFuture<>();
         final String name;
         private final CompletableFuture<Void> unlocked = new CompletableFuture<>();
@@ -186,7 +189,7 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
         private volatile Instant atMostUntil;
         private boolean hasInterrupted;
 
-        Hold(LockConfiguration configuration) {
+        HeldLock(LockConfiguration configuration) {
             name = configuration.getName();
             atMostUntil = configuration.getLockAtMostUntil();
         }
@@ -195,9 +198,9 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
             Instant until = configuration.getLockAtLeastUntil();
             // The store takes a slot only if it is later than the recorded one. So the first slot checks that the
             // previous task's lockAtLeastFor is over, and the second records this one's.
-            Body<RuntimeException> body = given -> {
+            Body<RuntimeException> body = granted -> {
                 if (record(SLOT.format(tick) + "-tick") && (!until.isAfter(tick) || record(SLOT.format(until)))) {
-                    keep(given);
+                    holdUntilUnlocked(granted);
                 }
             };
             try {
@@ -241,12 +244,12 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
         }
 
         /** The release waits for the task, however slow, unless its thread has died and lockAtMostFor is over. */
-        private void keep(Leadership given) {
-            if (!given.check()) {
+        private void holdUntilUnlocked(Leadership granted) {
+            if (!granted.check()) {
                 return;
             }
-            leadership = given;
-            held.put(name, given);
+            leadership = granted;
+            held.put(name, granted);
             taken.complete(true);
             while (!unlocked.isDone()) {
                 try {
@@ -260,7 +263,7 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
                     }
                 }
             }
-            held.remove(name, given);
+            held.remove(name, granted);
         }
 
         private synchronized void interruptTask() {

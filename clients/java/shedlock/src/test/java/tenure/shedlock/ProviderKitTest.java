@@ -15,7 +15,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import tenure.Client;
 import tenure.Options;
-import tenure.stage.Node;
+import tenure.support.Node;
 
 /**
  * ShedLock's own tests for providers. Thirteen run unchanged. The other two expect that {@code lockAtMostFor} takes

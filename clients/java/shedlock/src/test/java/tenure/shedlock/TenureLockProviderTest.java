@@ -37,9 +37,9 @@ import org.springframework.scheduling.annotation.Scheduled;
 import tenure.Client;
 import tenure.MemoryStore;
 import tenure.Options;
-import tenure.stage.Events;
-import tenure.stage.Node;
-import tenure.stage.Relay;
+import tenure.support.Events;
+import tenure.support.Node;
+import tenure.support.TcpProxy;
 
 class TenureLockProviderTest {
     private static final Duration HOUR = Duration.ofHours(1);
@@ -91,9 +91,9 @@ class TenureLockProviderTest {
     }
 
     @Test
-    void theLockLastsAsLongAsTheTaskWhateverLockAtMostForSays() throws Exception {
+    void lockOutlastsLockAtMostForWhileTaskRuns() throws Exception {
         var mayEnd = new CompletableFuture<Void>();
-        var first = Events.aside(() -> runs(a, Duration.ZERO, () -> {
+        var first = Events.inBackground(() -> runs(a, Duration.ZERO, () -> {
             events.add("runs");
             mayEnd.join();
         }));
@@ -108,36 +108,36 @@ class TenureLockProviderTest {
     }
 
     @Test
-    void lockAtLeastForKeepsLateTicksOutWithoutTheInstanceThatRan() throws Exception {
+    void lockAtLeastForRejectsLateTicks() throws Exception {
         assertTrue(ticks(a, THREE));
         assertTrue(node.client().view("shedlock/" + name).leader().isEmpty());
         assertFalse(ticks(b, THREE.plusMillis(300)));
         assertFalse(ticks(b, THREE.minusMillis(300)));
         assertFalse(ticks(a, THREE.plus(HOUR).minusMillis(1)));
-        // Ticks that were refused have prolonged nothing.
+        // Ticks that were refused did not extend the lock.
         assertTrue(ticks(b, THREE.plus(HOUR)));
         assertFalse(ticks(a, THREE.plus(HOUR).plusSeconds(1)));
     }
 
     @Test
-    void ofTicksAtOnceOneRuns() throws Exception {
+    void oneOfConcurrentTicksRuns() throws Exception {
         for (int hours = 0; hours < 10; hours++) {
             ClockProvider.setClock(Clock.offset(Clock.systemUTC(), HOUR.multipliedBy(2L * hours)));
-            var other = Events.aside(() -> runs(b, HOUR, () -> {}));
+            var other = Events.inBackground(() -> runs(b, HOUR, () -> {}));
             assertTrue(runs(a, HOUR, () -> {}) ^ other.get(), "in round " + hours);
         }
     }
 
     @Test
-    void aTaskCanExtendLockAtLeastFor() {
+    void taskCanExtendLockAtLeastFor() {
         assertTrue(runs(a, Duration.ZERO, () -> LockExtender.extendActiveLock(HOUR, HOUR)));
         assertFalse(runs(b));
     }
 
     @Test
-    void aTaskThatLosesItsLockIsInterruptedAndKeepsOthersOutUntilItEnds() throws Exception {
+    void evictedTaskIsInterruptedAndExcludesOthersUntilItEnds() throws Exception {
         var mayEnd = new CompletableFuture<Void>();
-        var isLeftInterrupted = Events.aside(() -> {
+        var isLeftInterrupted = Events.inBackground(() -> {
             runs(a, Duration.ZERO, () -> {
                 events.add("runs");
                 try {
@@ -160,14 +160,14 @@ class TenureLockProviderTest {
     }
 
     @Test
-    void aTaskKeepsItsLockWhenItsPortIsLost() throws Exception {
-        try (var relay = new Relay(node)) {
-            var client = Client.builder().urls(relay.url(), node.url()).build();
+    void taskKeepsItsLockWhenItsPortIsLost() throws Exception {
+        try (var proxy = new TcpProxy(node)) {
+            var client = Client.builder().urls(proxy.url(), node.url()).build();
             var moving = new TenureLockProvider(client, Options.defaults().ttl(Duration.ofSeconds(20)));
             var lock = moving.lock(new LockConfiguration(Instant.now(), name, Duration.ofSeconds(20), Duration.ZERO))
                     .orElseThrow();
             var leadership = moving.leadership(name);
-            relay.cut();
+            proxy.cut();
             Instant longest = Instant.now().plusSeconds(20);
             Events.until(
                     "another port has given time",
@@ -181,16 +181,16 @@ class TenureLockProviderTest {
 
     @Test
     void cutOffTaskKeepsOthersOutForLockAtMostFor() throws Exception {
-        try (var relay = new Relay(node)) {
+        try (var proxy = new TcpProxy(node)) {
             Options shortLease = Options.defaults().ttl(Duration.ofSeconds(2)).endsWithProcess(false);
-            var cutOff = new TenureLockProvider(relay.client(), shortLease);
+            var cutOff = new TenureLockProvider(proxy.client(), shortLease);
             var lock = cutOff.lock(new LockConfiguration(Instant.now(), name, HOUR, Duration.ZERO))
                     .orElseThrow();
-            relay.cut();
+            proxy.cut();
             Thread.sleep(4_000); // Twice the lease of the options. An interrupt would fail the test.
             assertTrue(cutOff.leadership(name).check());
             assertFalse(runs(b));
-            relay.heal();
+            proxy.heal();
             lock.unlock();
         }
     }
@@ -198,7 +198,7 @@ class TenureLockProviderTest {
     @Test
     void lockOfADeadThreadEndsAfterLockAtMostFor() throws Exception {
         var configuration = new LockConfiguration(Instant.now(), name, Duration.ofMillis(100), Duration.ZERO);
-        assertTrue(Events.aside(() -> a.lock(configuration)).get().isPresent());
+        assertTrue(Events.inBackground(() -> a.lock(configuration)).get().isPresent());
         Events.until("the lock is free", () -> runs(b));
     }
 
@@ -218,18 +218,18 @@ class TenureLockProviderTest {
     }
 
     @Test
-    void withoutAnAnswerATickFailsAndIsNotSkipped() throws IOException {
-        try (var relay = new Relay(node)) {
-            relay.cut();
+    void unreachablePortFailsTheTick() throws IOException {
+        try (var proxy = new TcpProxy(node)) {
+            proxy.cut();
             var cutOff =
-                    new TenureLockProvider(relay.client(), Options.defaults().ttl(Duration.ofSeconds(1)));
+                    new TenureLockProvider(proxy.client(), Options.defaults().ttl(Duration.ofSeconds(1)));
             var failure = assertThrows(LockException.class, () -> runs(cutOff));
-            assertTrue(failure.getMessage().contains(relay.url()), failure.getMessage());
+            assertTrue(failure.getMessage().contains(proxy.url()), failure.getMessage());
         }
     }
 
     @Test
-    void anyTextIsTheNameOfOneLock() {
+    void anyNameMapsToItsOwnLock() {
         var locks = List.of("nightly report ü$", "nightly@20report ü$", "报".repeat(60) + 1, "报".repeat(60) + 2).stream()
                 .map(text -> a.lock(new LockConfiguration(Instant.now(), text, HOUR, Duration.ZERO))
                         .orElseThrow())
@@ -238,7 +238,7 @@ class TenureLockProviderTest {
     }
 
     @Test
-    void itWorksAtTheStoreInMemory() {
+    void worksWithMemoryStore() {
         var store = new MemoryStore();
         assertTrue(ticks(new TenureLockProvider(store.client(), Node.LONG), THREE));
         assertFalse(ticks(new TenureLockProvider(store.client(), Node.LONG), THREE.plusSeconds(1)));

@@ -35,7 +35,7 @@ import tenure.Tenure;
  */
 public final class TenureLeaderInitiator implements SmartLifecycle, ApplicationEventPublisherAware {
     private static final System.Logger LOG = System.getLogger("tenure");
-    private static final long PAUSE_AFTER_ERROR_MILLIS = 2_000;
+    private static final long RETRY_DELAY_MILLIS = 2_000;
 
     private final Context context = new RoleContext();
     /** The polls in progress, each with its thread. */
@@ -136,8 +136,8 @@ public final class TenureLeaderInitiator implements SmartLifecycle, ApplicationE
 
     @Override
     public boolean isRunning() {
-        Run present = run;
-        return present != null && present.stopped().getCount() > 0;
+        Run current = run;
+        return current != null && current.stopped().getCount() > 0;
     }
 
     @Override
@@ -145,11 +145,11 @@ public final class TenureLeaderInitiator implements SmartLifecycle, ApplicationE
         if (isRunning()) {
             return;
         }
-        Run former = run;
+        Run previous = run;
         var next = new Run(client.campaign(candidate.getRole(), options), new CountDownLatch(1));
         run = next;
         // No daemon: an application that has nothing to do but to wait for its turn must stay alive.
-        var thread = new Thread(() -> contend(former, next), "tenure-initiator-" + candidate.getRole());
+        var thread = new Thread(() -> contend(previous, next), "tenure-initiator-" + candidate.getRole());
         thread.setDaemon(false);
         thread.start();
     }
@@ -168,13 +168,13 @@ public final class TenureLeaderInitiator implements SmartLifecycle, ApplicationE
     /** Does not block, so that Spring's timeout for the shutdown phase applies. */
     @Override
     public void stop(Runnable callback) {
-        Run present = run;
-        if (present == null) {
+        Run current = run;
+        if (current == null) {
             callback.run();
             return;
         }
-        present.stopped().countDown();
-        var closer = new Thread(present.campaign()::close, "tenure-initiator-close");
+        current.stopped().countDown();
+        var closer = new Thread(current.campaign()::close, "tenure-initiator-close");
         var waiter = new Thread(() -> awaitThenRun(closer, callback), "tenure-initiator-stop");
         for (Thread thread : List.of(closer, waiter)) {
             thread.setDaemon(true);
@@ -204,20 +204,20 @@ public final class TenureLeaderInitiator implements SmartLifecycle, ApplicationE
                                 && frame.getClassName().equals(AbstractApplicationContext.class.getName()));
     }
 
-    private void contend(Run former, Run present) {
-        if (former != null) {
-            former.campaign().close(); // Its callbacks may still run.
+    private void contend(Run previous, Run current) {
+        if (previous != null) {
+            previous.campaign().close(); // Its callbacks may still run.
         }
         try {
             // Nobody waits for this thread: to give up after an error would leave the role unfilled.
             do {
                 try {
-                    awaitEnd(present.campaign().start(this::serve));
+                    awaitEnd(current.campaign().start(this::whileLeading));
                 } catch (ExecutionException | RuntimeException e) {
                     LOG.log(Level.ERROR, "cannot lead " + candidate.getRole() + "; retrying", e);
                     publishFailure();
                 }
-            } while (!present.stopped().await(PAUSE_AFTER_ERROR_MILLIS, TimeUnit.MILLISECONDS));
+            } while (!current.stopped().await(RETRY_DELAY_MILLIS, TimeUnit.MILLISECONDS));
         } catch (InterruptedException e) {
             stop();
         }
@@ -226,7 +226,7 @@ public final class TenureLeaderInitiator implements SmartLifecycle, ApplicationE
     private void awaitEnd(CompletableFuture<?> campaign) throws InterruptedException, ExecutionException {
         while (true) {
             try {
-                campaign.get(PAUSE_AFTER_ERROR_MILLIS, TimeUnit.MILLISECONDS);
+                campaign.get(RETRY_DELAY_MILLIS, TimeUnit.MILLISECONDS);
                 return;
             } catch (TimeoutException e) {
                 if (publishFailedEvents && leadership == null) {
@@ -249,18 +249,18 @@ public final class TenureLeaderInitiator implements SmartLifecycle, ApplicationE
         }
     }
 
-    private void serve(Leadership given) throws InterruptedException {
-        leadership = given;
+    private void whileLeading(Leadership granted) throws InterruptedException {
+        leadership = granted;
         callbackThread = Thread.currentThread();
-        LOG.log(Level.INFO, "this instance now leads " + candidate.getRole() + " with token " + given.token());
+        LOG.log(Level.INFO, "this instance now leads " + candidate.getRole() + " with token " + granted.token());
         revoking = false;
         try {
             candidate.onGranted(context);
-            if (given.check()) {
+            if (granted.check()) {
                 publish(() -> events.publishOnGranted(this, context, candidate.getRole()));
             }
             // The check finds an interrupt that a callback has swallowed.
-            while (given.check()) {
+            while (granted.check()) {
                 Thread.sleep(Long.MAX_VALUE);
             }
         } finally {

@@ -32,9 +32,9 @@ import org.springframework.integration.leader.event.OnGrantedEvent;
 import org.springframework.scheduling.support.PeriodicTrigger;
 import tenure.Client;
 import tenure.Options;
-import tenure.stage.Events;
-import tenure.stage.Node;
-import tenure.stage.Relay;
+import tenure.support.Events;
+import tenure.support.Node;
+import tenure.support.TcpProxy;
 
 class TenureLeaderInitiatorTest {
     private static Node node;
@@ -135,12 +135,12 @@ class TenureLeaderInitiatorTest {
     }
 
     @Test
-    void aClosedApplicationReleasesAfterOnRevoked() throws Exception {
+    void closedApplicationReleasesAfterOnRevoked() throws Exception {
         var a = leader();
         var b = successor();
         long token = a.initiator.getLeadership().orElseThrow().token();
         assertFalse(b.endpoint.isRunning() || b.initiator.getContext().isLeader());
-        var closed = Events.aside(() -> {
+        var closed = Events.inBackground(() -> {
             a.application.close();
             return mayRevoke.getCount();
         });
@@ -152,7 +152,7 @@ class TenureLeaderInitiatorTest {
     }
 
     @Test
-    void whoYieldsStopsItsEndpointAndContendsAgain() throws Exception {
+    void yieldStopsEndpointAndContendsAgain() throws Exception {
         var a = leader();
         var b = successor();
         a.initiator.getContext().yield();
@@ -174,20 +174,20 @@ class TenureLeaderInitiatorTest {
     }
 
     @Test
-    void aLeaderThatIsCutOffIsRevokedBeforeTheNextIsGranted() throws Exception {
+    void leaderThatIsCutOffIsRevokedBeforeTheNextIsGranted() throws Exception {
         mayRevoke.countDown();
-        try (var relay = new Relay(node)) {
-            var a = new Instance("a", relay.client(), Options.defaults().ttl(Duration.ofSeconds(10)), () -> {});
+        try (var proxy = new TcpProxy(node)) {
+            var a = new Instance("a", proxy.client(), Options.defaults().ttl(Duration.ofSeconds(10)), () -> {});
             events.expect("a granted", "a OnGrantedEvent");
             successor();
-            relay.cut();
+            proxy.cut();
             events.expect("a revokes", "a OnRevokedEvent", "b granted");
             assertFalse(a.endpoint.isRunning());
         }
     }
 
     @Test
-    void aCandidateThatFailsIsRevokedAndTriesAgain() throws Exception {
+    void candidateThatFailsIsRevokedAndTriesAgain() throws Exception {
         mayRevoke.countDown();
         var hasFailed = new AtomicBoolean();
         new Instance("a", node.client(), Node.LONG, () -> {
@@ -264,7 +264,7 @@ class TenureLeaderInitiatorTest {
     }
 
     @Test
-    void itStartsAgainAfterAStop() throws Exception {
+    void restartsAfterStop() throws Exception {
         mayRevoke.countDown();
         var a = leader();
         a.initiator.stop();

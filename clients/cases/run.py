@@ -1,4 +1,4 @@
-"""Plays the shared cases against the workers of all languages."""
+"""Runs the shared cases against the workers of all languages."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 
-from judge import faults
-from processes import Failed, Lacks, interrupted
-from stage import CASES, HERE, Case, Language, Stage
+from checker import violations
+from fixture import CASES, HERE, Case, Fixture, Language
+from processes import CaseFailed, Unsupported, interrupted
 
 
-def _worker(directory: str, *words: str) -> tuple[str, ...]:
-    return (str(HERE.parent / directory / "worker"), *words)
+def _worker(directory: str, *args: str) -> tuple[str, ...]:
+    return (str(HERE.parent / directory / "worker"), *args)
 
 
 _PYTHON = {"forks": True, "can_block": True, "has_timer": True}
@@ -37,46 +37,46 @@ LANGUAGES = [
 ]
 
 
-def story(stage: Stage, began: float) -> list[str]:
-    """What all processes said, in the order of time, with runs of one word folded."""
+def timeline(fixture: Fixture, started_at: float) -> list[str]:
+    """The output of all processes in time order, with repeated events collapsed."""
     events = []
-    for worker in stage.workers():
-        for word, run in itertools.groupby(worker.lines(), key=lambda line: line.word):
+    for worker in fixture.workers():
+        for event, run in itertools.groupby(worker.lines(), key=lambda line: line.event):
             first, *rest = run
-            more = f", {len(rest)} more until {rest[-1].at - began:.3f}" if rest else ""
-            events.append((first.at, f"{worker.name} {word} {first.token}{more}"))
-    events += [(at, f"{p.name} is frozen") for p in stage.processes for at in p.freezes]
-    events += [(p.killed, f"{p.name} is killed") for p in stage.processes if p.killed]
-    lines = [f"{at - began:7.3f} {text}" for at, text in sorted(events)[-40:]]
-    for process in stage.processes:
+            more = f", {len(rest)} more until {rest[-1].at - started_at:.3f}" if rest else ""
+            events.append((first.at, f"{worker.name} {event} {first.token}{more}"))
+    events += [(at, f"{p.name} is frozen") for p in fixture.processes for at in p.freezes]
+    events += [(p.killed, f"{p.name} is killed") for p in fixture.processes if p.killed]
+    lines = [f"{at - started_at:7.3f} {text}" for at, text in sorted(events)[-40:]]
+    for process in fixture.processes:
         lines += [f"{process.name}: {line[:300]}" for line in process.errors().splitlines()[-8:]]
     return lines
 
 
-def play(case: Case, language: Language, program: str, full: bool) -> tuple[str, str]:
-    """Gives the outcome and the text that reports it."""
+def run_case(case: Case, language: Language, program: str, full: bool) -> tuple[str, str]:
+    """Returns the outcome and its report."""
     # A node syncs its log, and a disk that others keep busy would stall it for whole leases.
     memory = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
     with tempfile.TemporaryDirectory(prefix="tenure-case-", dir=memory) as home:
-        stage, began = Stage(language, program, full, Path(home)), time.time()
-        outcome, wrong = "passed", []
+        fixture, started_at = Fixture(language, program, full, Path(home)), time.time()
+        outcome, errors = "passed", []
         try:
-            case.play(stage)
-        except Lacks as lack:
-            outcome, stage.seen = "skipped", [str(lack)]
-        except Failed as failure:
-            wrong.append(str(failure))
+            case.run(fixture)
+        except Unsupported as unsupported:
+            outcome, fixture.notes = "skipped", [str(unsupported)]
+        except CaseFailed as failure:
+            errors.append(str(failure))
         except Exception:
-            wrong += traceback.format_exc().splitlines()
+            errors += traceback.format_exc().splitlines()
         finally:
-            stage.close()
-        if stage.one_election:
-            wrong += list(dict.fromkeys(faults([w.record() for w in stage.workers()])))[:5]
-        if wrong:
-            outcome, wrong = "failed", wrong + story(stage, began)
-    seen = f": {'; '.join(stage.seen)}" if stage.seen else ""
-    head = f"{outcome:7} {language.name:10} {case.number:2} {case.name}{seen}"
-    return outcome, "\n        ".join([f"{head} ({time.time() - began:.0f} s)", *wrong])
+            fixture.close()
+        if fixture.one_election:
+            errors += list(dict.fromkeys(violations([w.record() for w in fixture.workers()])))[:5]
+        if errors:
+            outcome, errors = "failed", errors + timeline(fixture, started_at)
+    notes = f": {'; '.join(fixture.notes)}" if fixture.notes else ""
+    head = f"{outcome:7} {language.name:10} {case.number:2} {case.name}{notes}"
+    return outcome, "\n        ".join([f"{head} ({time.time() - started_at:.0f} s)", *errors])
 
 
 def arguments() -> argparse.Namespace:
@@ -87,45 +87,45 @@ def arguments() -> argparse.Namespace:
     add("--case", type=int, action="append", metavar="N", help="only this case; can be repeated")
     add("--full", action="store_true", help="freezes of 10 s, 20 times")
     add("--jobs", type=int, default=12, metavar="N", help="cases side by side (12)")
-    given = parser.parse_args()
-    if unknown := set(given.languages) - set(names):
+    options = parser.parse_args()
+    if unknown := set(options.languages) - set(names):
         parser.error(f"no language {', '.join(unknown)}: choose from {', '.join(names)}")
-    if missing := set(given.case or ()) - {case.number for case in CASES}:
+    if missing := set(options.case or ()) - {case.number for case in CASES}:
         parser.error(f"no case {min(missing)}: clients/cases/README.md lists them")
-    given.languages += ["asyncio"] if "python" in given.languages else []
-    given.program = shutil.which(os.environ.get("TENURE_PROGRAM", "tenure"))
-    if not given.program:
+    options.languages += ["asyncio"] if "python" in options.languages else []
+    options.program = shutil.which(os.environ.get("TENURE_PROGRAM", "tenure"))
+    if not options.program:
         parser.error("the program `tenure` was not found: set TENURE_PROGRAM to its path")
-    return given
+    return options
 
 
 def main() -> int:
     for module in sorted(HERE.glob("cases_*.py")):
         importlib.import_module(module.stem)
-    given = arguments()
-    languages = [each for each in LANGUAGES if each.name in (given.languages or [each.name])]
-    cases = [case for case in CASES if case.number in (given.case or [case.number])]
+    options = arguments()
+    languages = [each for each in LANGUAGES if each.name in (options.languages or [each.name])]
+    cases = [case for case in CASES if case.number in (options.case or [case.number])]
     programs = [language.worker[0] for language in languages]
     programs += [each.replica for each in languages if any(c.only == each.name for c in cases)]
     for program in dict.fromkeys(programs):
         if not os.access(program, os.X_OK) or subprocess.call([program, "--build"]):
             sys.exit(f"`{program} --build` failed, so no case was run")
 
-    # A port gives a part of its descriptors to connections, and case 14 needs hundreds.
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (min(most, 16384), most))
+    # A port uses only a part of its descriptors for connections, and case 14 needs hundreds.
+    _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (min(limit, 16384), limit))
     for number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
         signal.signal(number, lambda *_: interrupted.set())
 
     counts: Counter[str] = Counter()
-    with ThreadPoolExecutor(given.jobs) as pool:
-        plays = [
-            pool.submit(play, case, language, given.program, given.full)
+    with ThreadPoolExecutor(options.jobs) as pool:
+        futures = [
+            pool.submit(run_case, case, language, options.program, options.full)
             for case in cases
             for language in languages
             if case.only in (None, language.name)
         ]
-        for done in as_completed(plays):
+        for done in as_completed(futures):
             if interrupted.is_set():
                 pool.shutdown(cancel_futures=True)
                 return 130

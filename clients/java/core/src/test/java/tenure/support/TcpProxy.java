@@ -1,4 +1,4 @@
-package tenure.stage;
+package tenure.support;
 
 import java.io.IOException;
 import java.net.InetAddress;
@@ -11,20 +11,20 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.AtomicInteger;
 import tenure.Client;
 
-/** A way to a node that a test can cut. */
-public final class Relay implements AutoCloseable {
+/** A TCP proxy to a node, which a test can cut. */
+public final class TcpProxy implements AutoCloseable {
     private final ServerSocket listener = new ServerSocket(0, 200, InetAddress.getByName("127.0.0.1"));
     private final List<Socket> sockets = new CopyOnWriteArrayList<>();
     private final AtomicInteger connections = new AtomicInteger();
     private final AtomicInteger checks = new AtomicInteger();
     private final int target;
     private volatile boolean cut;
-    private volatile String fatal;
-    private volatile String swallowed;
+    private volatile String dropTrigger;
+    private volatile String blackholeTrigger;
 
-    public Relay(Node node) throws IOException {
+    public TcpProxy(Node node) throws IOException {
         target = URI.create(node.url()).getPort();
-        Events.aside(() -> {
+        Events.inBackground(() -> {
             while (true) {
                 accept(listener.accept());
             }
@@ -39,7 +39,7 @@ public final class Relay implements AutoCloseable {
         return Client.builder().urls(url()).build();
     }
 
-    /** How many were opened, also in vain. */
+    /** How many were opened, including refused ones. */
     public int connections() {
         return connections.get();
     }
@@ -59,28 +59,28 @@ public final class Relay implements AutoCloseable {
         cut = false;
     }
 
-    /** The next piece with this text in it is lost, and its connection with it. */
+    /** Drops the next chunk that contains this text, and closes its connection. */
     public void lose(String text) {
-        fatal = text;
+        dropTrigger = text;
     }
 
-    /** Pieces with this text in them never arrive, while their connections stay open. */
-    public void swallow(String text) {
-        swallowed = text;
+    /** Drops all chunks that contain this text, while their connections stay open. */
+    public void blackhole(String text) {
+        blackholeTrigger = text;
     }
 
-    private synchronized void accept(Socket near) throws IOException {
+    private synchronized void accept(Socket client) throws IOException {
         connections.incrementAndGet();
         if (cut) {
-            near.close();
+            client.close();
             return;
         }
-        var far = new Socket(listener.getInetAddress(), target);
-        near.setTcpNoDelay(true);
-        far.setTcpNoDelay(true);
-        sockets.addAll(List.of(near, far));
-        Events.aside(() -> copy(near, far));
-        Events.aside(() -> copy(far, near));
+        var server = new Socket(listener.getInetAddress(), target);
+        client.setTcpNoDelay(true);
+        server.setTcpNoDelay(true);
+        sockets.addAll(List.of(client, server));
+        Events.inBackground(() -> copy(client, server));
+        Events.inBackground(() -> copy(server, client));
     }
 
     private Void copy(Socket from, Socket to) throws IOException, InterruptedException {
@@ -89,16 +89,16 @@ public final class Relay implements AutoCloseable {
             byte[] bytes = new byte[8192];
             for (int length; (length = from.getInputStream().read(bytes)) > 0; ) {
                 String text = new String(bytes, 0, length, StandardCharsets.ISO_8859_1);
-                String sought = fatal;
-                if (sought != null && text.contains(sought)) {
-                    fatal = null;
+                String trigger = dropTrigger;
+                if (trigger != null && text.contains(trigger)) {
+                    dropTrigger = null;
                     break;
                 }
-                if (swallowed != null && text.contains(swallowed)) {
+                if (blackholeTrigger != null && text.contains(blackholeTrigger)) {
                     continue;
                 }
                 checks.addAndGet(text.startsWith("POST ") ? 1 : 0);
-                // As a network may: the body of a check comes later than its head.
+                // Delays the body of a check behind its headers, as a network may.
                 int early = text.endsWith("{}") ? length - 2 : length;
                 to.getOutputStream().write(bytes, 0, early);
                 if (early < length) {

@@ -5,59 +5,62 @@ import java.util.Map;
 import java.util.TreeMap;
 
 /**
- * What a candidate asks for, and the requests that say it.
+ * A candidate's settings, and the requests that are built from them.
  *
- * @param once whether it makes a single attempt
+ * @param singleAttempt whether it makes a single attempt
  * @param slot what that attempt records, or null
  */
-record Application(String election, String id, Options options, boolean once, String slot) {
+record CandidateSpec(String election, String id, Options options, boolean singleAttempt, String slot) {
     long ttl() {
         return Long.parseLong(options.parameters().get("ttl_ms"));
     }
 
-    long patience() {
-        return once ? Long.parseLong(options.parameters().get("wait_ms")) : 0;
+    long waitMillis() {
+        return singleAttempt ? Long.parseLong(options.parameters().get("wait_ms")) : 0;
     }
 
-    /** What a port must list for this; {@code key} is that of a tenure to go on with, or null. */
-    List<String> needs(String key) {
+    /** The capabilities that a port needs for this; {@code key} is a resume key, or null. */
+    List<String> requiredCapabilities(String key) {
         if (key != null) {
             return List.of("resume");
         }
-        return slot != null ? List.of("wait_ms", "slot") : once ? List.of("wait_ms") : List.of();
+        return slot != null ? List.of("wait_ms", "slot") : singleAttempt ? List.of("wait_ms") : List.of();
     }
 
-    /** Names only what the port lists: it refuses a parameter that it does not know. */
-    Port.Request put(List<?> can, String key, long storeTimeoutMillis) {
+    /** Uses only what the port lists: it rejects unknown parameters. */
+    Port.Request put(List<?> capabilities, String key, long storeTimeoutMillis) {
         var query = new TreeMap<>(options.parameters());
         query.put("checks", "true");
-        if (can.contains("grant")) {
+        if (capabilities.contains("grant")) {
             query.put("grant", "true");
         }
-        if (can.contains("timeout_ms")) {
+        if (capabilities.contains("timeout_ms")) {
             query.put("timeout_ms", Long.toString(storeTimeoutMillis));
         }
-        if (can.contains("result") && once && options.reportsResult()) {
+        if (capabilities.contains("result") && singleAttempt && options.reportsResult()) {
             query.put("run", "true");
         }
-        if (can.contains("hang_ms")) {
+        if (capabilities.contains("hang_ms")) {
             query.put("hang_ms", Long.toString(Math.max(ttl(), Long.parseLong(query.get("hang_ms")))));
         } else {
             query.remove("hang_ms");
         }
-        if (can.contains("pid") && options.sendsPid() && ThisProcess.STARTED != null && ThisProcess.HOST != null) {
+        if (capabilities.contains("pid")
+                && options.sendsPid()
+                && ThisProcess.STARTED != null
+                && ThisProcess.HOST != null) {
             query.put("pid", Long.toString(ThisProcess.PID));
             query.put("pid_started", ThisProcess.STARTED);
             query.put("pid_host", ThisProcess.HOST);
         }
-        if (key != null || !once) {
+        if (key != null || !singleAttempt) {
             query.remove("wait_ms");
         } else if (slot != null) {
             query.put("slot", slot);
         }
         if (key != null) {
             query.put("resume", key);
-        } else if (can.contains("resume")) {
+        } else if (capabilities.contains("resume")) {
             query.put("resumable", "true");
         }
         return new Port.Request("PUT", List.of("elections", election, "candidates", id), query);

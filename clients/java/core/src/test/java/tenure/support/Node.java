@@ -1,4 +1,4 @@
-package tenure.stage;
+package tenure.support;
 
 import java.io.IOException;
 import java.net.URI;
@@ -17,7 +17,7 @@ import tenure.Options;
 
 /** A real node, alone in its cluster. */
 public final class Node implements AutoCloseable {
-    /** No test waits for this lease, so what comes in time has come without it. */
+    /** A lease that no test outlasts, so no outcome can be due to its expiry. */
     public static final Options LONG = Options.defaults().ttl(Duration.ofSeconds(200));
 
     private static final Pattern URL = Pattern.compile("(https?://127\\.0\\.0\\.1:\\d+)/");
@@ -29,11 +29,11 @@ public final class Node implements AutoCloseable {
 
     public Node(Path home, String... flags) throws IOException {
         String program = Objects.requireNonNull(System.getenv("TENURE_PROGRAM"), "set TENURE_PROGRAM, or -DskipTests");
-        var words = new ArrayList<>(List.of(program, "node", "--id", "a", "--data-dir", home + "/data"));
-        words.addAll(List.of("--listen", "127.0.0.1:0", "--http", "127.0.0.1:0"));
-        words.addAll(List.of(flags));
+        var args = new ArrayList<>(List.of(program, "node", "--id", "a", "--data-dir", home + "/data"));
+        args.addAll(List.of("--listen", "127.0.0.1:0", "--http", "127.0.0.1:0"));
+        args.addAll(List.of(flags));
         Path log = home.resolve("node.log");
-        var builder = new ProcessBuilder(words).redirectErrorStream(true).redirectOutput(log.toFile());
+        var builder = new ProcessBuilder(args).redirectErrorStream(true).redirectOutput(log.toFile());
         builder.environment().keySet().removeIf(name -> name.startsWith("TENURE_"));
         process = builder.start();
         Runtime.getRuntime().addShutdownHook(new Thread(this::close));
@@ -60,9 +60,9 @@ public final class Node implements AutoCloseable {
         var request = HttpRequest.newBuilder(path(election, "/" + operation))
                 .header("Content-Type", "application/json")
                 .POST(HttpRequest.BodyPublishers.ofString(json));
-        var answer = send(request);
-        if (answer.statusCode() != 200) {
-            throw new AssertionError(answer.body());
+        var response = send(request);
+        if (response.statusCode() != 200) {
+            throw new AssertionError(response.body());
         }
     }
 

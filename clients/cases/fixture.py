@@ -1,4 +1,4 @@
-"""What one case plays on: its own nodes, workers and directory."""
+"""The nodes, workers and directory of one case."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from processes import PATIENCE, Process, Worker, expect, until
+from processes import TIMEOUT, Process, Worker, expect, until
 
 HERE = Path(__file__).resolve().parent
 ELECTION = "cases/e"
@@ -28,7 +28,7 @@ SHORT = 3.0
 """For a case that waits until a lease runs out."""
 STEADY = 8.0
 """For a case in which a tenure has to outlast a fault, on a busy machine too."""
-LONG = 4 * PATIENCE
+LONG = 4 * TIMEOUT
 """Cannot run out while a case waits: what happens under it has happened "at once"."""
 
 
@@ -52,7 +52,7 @@ class Language:
 class Case:
     number: int
     name: str
-    play: Callable[[Stage], None]
+    run: Callable[[Fixture], None]
     only: str | None
     """The one language that the case is for, if it tests a plug-in."""
 
@@ -62,8 +62,8 @@ CASES: list[Case] = []
 
 def case(
     number: int, name: str, only: str | None = None
-) -> Callable[[Callable[[Stage], None]], None]:
-    return lambda play: CASES.append(Case(number, name, play, only))
+) -> Callable[[Callable[[Fixture], None]], None]:
+    return lambda run: CASES.append(Case(number, name, run, only))
 
 
 class Port:
@@ -84,39 +84,39 @@ class Port:
         return self
 
     def ready(self) -> Port:
-        def look() -> bool:
+        def probe() -> bool:
             expect(self.process.code() is None, f"{self.process.name} has ended")
-            return self.ask("GET", "/readyz")[0] == 200
+            return self.request("GET", "/readyz")[0] == 200
 
-        until(f"{self.process.name} is ready", look)
+        until(f"{self.process.name} is ready", probe)
         return self
 
     def connect(self) -> http.client.HTTPConnection:
         if self.tls:
             return http.client.HTTPSConnection(
-                "127.0.0.1", self.number, timeout=PATIENCE, context=self.tls
+                "127.0.0.1", self.number, timeout=TIMEOUT, context=self.tls
             )
-        return http.client.HTTPConnection("127.0.0.1", self.number, timeout=PATIENCE)
+        return http.client.HTTPConnection("127.0.0.1", self.number, timeout=TIMEOUT)
 
-    def ask(self, method: str, path: str, body: object = None) -> tuple[int, bytes]:
-        """The status is 0 when there is no answer."""
+    def request(self, method: str, path: str, body: object = None) -> tuple[int, bytes]:
+        """The status is 0 when there is no response."""
         with contextlib.closing(self.connect()) as connection:
             try:
                 text = None if body is None else json.dumps(body)
                 connection.request(method, path, text, self.headers)
-                answer = connection.getresponse()
-                return answer.status, answer.read()
+                response = connection.getresponse()
+                return response.status, response.read()
             except (OSError, http.client.HTTPException):
                 return 0, b""
 
     def operate(self, operation: str, **fields: object) -> float:
-        asked = time.time()
-        status, body = self.ask("POST", f"{PATH}/{operation}", fields)
-        expect(status == 200, f"{operation} was answered with {status}: {body!r}")
-        return asked
+        sent = time.time()
+        status, body = self.request("POST", f"{PATH}/{operation}", fields)
+        expect(status == 200, f"{operation} returned {status}: {body!r}")
+        return sent
 
     def _election(self) -> dict[str, Any]:
-        status, body = self.ask("GET", PATH)
+        status, body = self.request("GET", PATH)
         return dict(json.loads(body)) if status == 200 else {}
 
     def leader(self) -> object:
@@ -126,43 +126,43 @@ class Port:
         return [candidate["id"] for candidate in self._election().get("waiting") or []]
 
     def serves(self, worker: Worker) -> bool:
-        """Whether the worker contends through this port: only that one answers its checks."""
-        return self.ask("POST", f"{PATH}/candidates/{worker.name}/check", {})[0] == 200
+        """Whether the worker contends through this port: only that one accepts its checks."""
+        return self.request("POST", f"{PATH}/candidates/{worker.name}/check", {})[0] == 200
 
-    def lists(self, worker: Worker) -> Worker:
-        """Waits until the worker stands in line."""
+    def wait_queued(self, worker: Worker) -> Worker:
+        """Waits until the worker is queued."""
 
-        def look() -> bool:
+        def probe() -> bool:
             expect(worker.code() is None, f"{worker.name} ended with {worker.code()}")
             return worker.name.partition(".")[0] in self.waiting()
 
-        until(f"{worker.name} waits", look)
+        until(f"{worker.name} waits", probe)
         return worker
 
     @contextlib.contextmanager
     def held(self) -> Iterator[None]:
-        """Leads meanwhile, so that workers line up before the first of them begins."""
+        """Holds the election, so that workers queue up before the first one starts."""
         path = f"{PATH}/candidates/harness"
         with contextlib.closing(self.connect()) as connection:
             connection.request("PUT", f"{path}?ttl_ms={LONG * 1000:.0f}")
-            answer = connection.getresponse()
-            expect(answer.status == 200, f"the harness cannot contend: {answer.status}")
-            token = next(e["token"] for e in map(json.loads, answer) if e["event"] == "elected")
+            response = connection.getresponse()
+            expect(response.status == 200, f"the harness cannot contend: {response.status}")
+            token = next(e["token"] for e in map(json.loads, response) if e["event"] == "elected")
             yield
-            self.ask("DELETE", f"{path}?token={token}")
+            self.request("DELETE", f"{path}?token={token}")
 
 
-class Stage:
+class Fixture:
     def __init__(self, language: Language, program: str, full: bool, home: Path) -> None:
         self.language, self.program, self.full, self.home = language, program, full, home
         self.processes: list[Process] = []
-        self.seen: list[str] = []
+        self.notes: list[str] = []
         self.one_election = True
         self.cleanup = contextlib.ExitStack()
         self._env = {k: v for k, v in os.environ.items() if not k.startswith("TENURE_")}
 
-    def saw(self, what: str, seconds: float) -> None:
-        self.seen.append(f"{what} {seconds * 1000:.0f} ms")
+    def note_time(self, what: str, seconds: float) -> None:
+        self.notes.append(f"{what} {seconds * 1000:.0f} ms")
 
     def reserve(self) -> int:
         """A port from the system. It stays bound, so nobody else gets it while its node is down."""
@@ -175,17 +175,17 @@ class Stage:
         earlier = sum(process.name.partition(".")[0] == name for process in self.processes)
         return f"{name}.{earlier + 1}" if earlier else name
 
-    def run(self, name: str, *words: str) -> Process:
-        self.processes.append(Process(self._unique(name), words, self._env, self.home))
+    def run(self, name: str, *args: str) -> Process:
+        self.processes.append(Process(self._unique(name), args, self._env, self.home))
         return self.processes[-1]
 
-    def port(self, name: str, *words: str) -> Port:
+    def port(self, name: str, *args: str) -> Port:
         """A command of the program that serves HTTP, not started yet."""
         number = self.reserve()
-        line = (self.program, *words, "--http", f"127.0.0.1:{number}")
+        line = (self.program, *args, "--http", f"127.0.0.1:{number}")
         return Port(number, lambda: self.run(name, *line))
 
-    def planned(self, count: int, *flags: str) -> list[Port]:
+    def unstarted_nodes(self, count: int, *flags: str) -> list[Port]:
         """The nodes of a cluster, not started yet."""
         names = [f"n{index + 1}" for index in range(count)]
         peers = ",".join(f"{name}=127.0.0.1:{self.reserve()}" for name in names)
@@ -193,7 +193,7 @@ class Stage:
         return [self.port(n, *node, "--id", n, "--data-dir", str(self.home / n)) for n in names]
 
     def nodes(self, count: int) -> list[Port]:
-        started = [node.start() for node in self.planned(count)]
+        started = [node.start() for node in self.unstarted_nodes(count)]
         return [node.ready() for node in started]
 
     def node(self) -> Port:
@@ -201,8 +201,8 @@ class Stage:
 
     def forward(self, target: int) -> Port:
         number = self.reserve()
-        words = (sys.executable, str(HERE / "proxy.py"), str(number), str(target))
-        return Port(number, lambda: self.run("proxy", *words)).start()
+        args = (sys.executable, str(HERE / "proxy.py"), str(number), str(target))
+        return Port(number, lambda: self.run("proxy", *args)).start()
 
     def proxy(self, target: Port) -> Port:
         return self.forward(target.number).ready()
@@ -221,13 +221,13 @@ class Stage:
         ]
         config = self.home / "haproxy.cfg"
         config.write_text("\n".join(lines) + "\n")
-        words = (str(program), "-db", "-f", str(config))
-        return Port(number, lambda: self.run("haproxy", *words)).start().ready()
+        args = (str(program), "-db", "-f", str(config))
+        return Port(number, lambda: self.run("haproxy", *args)).start().ready()
 
     def replica(self, plugin: str, urls: str) -> Process:
-        words = (self.language.replica, plugin)
+        args = (self.language.replica, plugin)
         env = {**self._env, "TENURE_HTTP": urls}
-        self.processes.append(Process(self._unique("replica"), words, env, self.home))
+        self.processes.append(Process(self._unique("replica"), args, env, self.home))
         return self.processes[-1]
 
     def worker(
@@ -241,9 +241,9 @@ class Stage:
     ) -> Worker:
         """Starts a worker under the id `name`. It may hang for a lease unless `hang` is given."""
         times = ("--ttl-ms", round(ttl * 1000), "--hang-ms", round((hang or ttl) * 1000))
-        words = [str(w) for w in (*self.language.worker, ELECTION, "--id", name, *times, *flags)]
+        args = [str(w) for w in (*self.language.worker, ELECTION, "--id", name, *times, *flags)]
         own = {"TENURE_HTTP": at if isinstance(at, str) else at.url, **(env or {})}
-        worker = Worker(self._unique(name), words, {**self._env, **own}, self.home)
+        worker = Worker(self._unique(name), args, {**self._env, **own}, self.home)
         self.processes.append(worker)
         return worker
 

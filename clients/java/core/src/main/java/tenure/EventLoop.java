@@ -9,12 +9,12 @@ import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 
 /**
- * The one thread on which all campaigns and observers decide, so that their state needs no locks. Nothing that can
+ * The one thread that runs all campaigns and observers, so that their state needs no locks. Nothing that can
  * block runs on it: no file, no socket, no logger and no code of the application.
  */
-final class Loop {
+final class EventLoop {
     /** A timer that is not set. */
-    static final Future<?> NEVER = CompletableFuture.completedFuture(null);
+    static final Future<?> NO_TIMER = CompletableFuture.completedFuture(null);
 
     private static final long IDLE_SECONDS = 20;
     private static final ScheduledThreadPoolExecutor THREAD =
@@ -27,7 +27,7 @@ final class Loop {
         THREAD.allowCoreThreadTimeOut(true);
     }
 
-    private Loop() {}
+    private EventLoop() {}
 
     static void run(Runnable work) {
         after(0, work);
@@ -50,7 +50,7 @@ final class Loop {
         }
     }
 
-    /** Threads that end when they idle, so that a client needs no closing. */
+    /** Idle threads end, so that an unclosed client leaks none. */
     static ThreadPoolExecutor pool(String name, int size) {
         var pool = new ThreadPoolExecutor(
                 size, size, IDLE_SECONDS, TimeUnit.SECONDS, new LinkedBlockingQueue<>(), work -> thread(name, work));

@@ -1,4 +1,4 @@
-package tenure.stage;
+package tenure.support;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNull;
@@ -11,7 +11,7 @@ import java.util.concurrent.TimeUnit;
 
 /** What the threads of a test have done, in order. */
 public final class Events {
-    private static final long PATIENCE_SECONDS = 60;
+    private static final long TIMEOUT_SECONDS = 60;
 
     private final BlockingQueue<String> queue = new LinkedBlockingQueue<>();
 
@@ -21,21 +21,21 @@ public final class Events {
 
     public void expect(String... events) throws InterruptedException {
         for (String event : events) {
-            assertEquals(event, queue.poll(PATIENCE_SECONDS, TimeUnit.SECONDS));
+            assertEquals(event, queue.poll(TIMEOUT_SECONDS, TimeUnit.SECONDS));
         }
     }
 
-    /** Gives what must not happen some time to happen. */
+    /** Expects no event for half a second. */
     public void expectNothing() throws InterruptedException {
         assertNull(queue.poll(500, TimeUnit.MILLISECONDS));
     }
 
-    public static void until(String what, Callable<Boolean> holds) {
-        long end = System.nanoTime() + TimeUnit.SECONDS.toNanos(PATIENCE_SECONDS);
+    public static void until(String what, Callable<Boolean> condition) {
+        long end = System.nanoTime() + TimeUnit.SECONDS.toNanos(TIMEOUT_SECONDS);
         try {
-            while (!holds.call()) {
+            while (!condition.call()) {
                 if (System.nanoTime() - end > 0) {
-                    throw new AssertionError("waited in vain until " + what);
+                    throw new AssertionError("timed out waiting until " + what);
                 }
                 Thread.sleep(20);
             }
@@ -44,7 +44,7 @@ public final class Events {
         }
     }
 
-    public static <T> CompletableFuture<T> aside(Callable<T> work) {
+    public static <T> CompletableFuture<T> inBackground(Callable<T> work) {
         var result = new CompletableFuture<T>();
         var thread = new Thread(() -> {
             try {

@@ -1,0 +1,406 @@
+package tenure;
+
+import java.lang.System.Logger.Level;
+import java.util.Arrays;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.Future;
+
+/**
+ * One call of {@code lead}: decides when the body runs, and when leadership is released. Confined to the
+ * {@link EventLoop}; every event updates the state and ends in {@link #reconcile}.
+ */
+final class Candidacy implements Registration.Listener {
+    /** A single attempt tries this often at least, since one address may stand for several ports. */
+    private static final int MIN_TRIES = 3;
+
+    /** The tenure that was granted to this candidate. */
+    private static final class Grant {
+        final long token;
+        Deadline deadline = Deadline.past();
+        /** The last registration that held it, through which it is released. */
+        Registration registration;
+        /** The resume key, which moves it to another port. */
+        String key;
+        /** No body may start under it any more. */
+        boolean ending;
+        /** Later checks are ignored. */
+        boolean lost;
+        /** When to give up if ports accept the key, but no check succeeds and no body runs. */
+        Deadline idleUntil;
+
+        Grant(long token) {
+            this.token = token;
+        }
+    }
+
+    private final CompletableFuture<Outcome> end = new CompletableFuture<>();
+    private final ClassLoader loader = Thread.currentThread().getContextClassLoader();
+    private final CandidateSpec spec;
+    private final Body<?> body;
+    private final Ports ports;
+    private Ports.Picker picker;
+    private Deadline giveUp;
+    private Registration registration;
+    private Grant grant;
+    private Leadership running;
+    private volatile Thread thread;
+    private Future<?> stopTimer = EventLoop.NO_TIMER;
+    private boolean releasing;
+    /** A slot may be recorded for this candidate although its body has not run. */
+    private boolean inDoubt;
+
+    /** An earlier request failed, and its port may not have withdrawn it yet. */
+    private boolean mayBeRegistered;
+
+    private Deadline nextMove = Deadline.past();
+    private Deadline nextWarning = Deadline.past();
+    private Deadline holdOff = Deadline.past();
+    private RunResult result;
+    private int unsupported;
+    private String lastLoggedError = "";
+    /** Set once the candidacy should end. */
+    private Outcome outcome;
+
+    private Throwable error;
+
+    Candidacy(Ports ports, CandidateSpec spec, Body<?> body) {
+        this.ports = ports;
+        this.spec = spec;
+        this.body = body;
+    }
+
+    void start() {
+        EventLoop.run(() -> {
+            picker = spec.singleAttempt() ? ports.fromLastGood() : ports.fromFirst();
+            giveUp = Deadline.in(spec.waitMillis() + Math.min(spec.ttl(), Registration.RETRY_STORE_TIMEOUT));
+            reconcile();
+        });
+    }
+
+    void stop() {
+        EventLoop.run(() -> {
+            finishWith(Outcome.STOPPED, null);
+            reconcile();
+        });
+    }
+
+    /** Completes on the loop, after the release. */
+    CompletableFuture<Outcome> end() {
+        return end;
+    }
+
+    /** Whether the body cannot return before the caller does: it is the caller, or waits for the shutdown hooks. */
+    boolean waitingWouldDeadlock() {
+        Thread bodyThread = thread;
+        return bodyThread == Thread.currentThread()
+                || bodyThread != null
+                        && Arrays.stream(bodyThread.getStackTrace())
+                                .anyMatch(frame -> frame.getClassName().equals("java.lang.Shutdown"));
+    }
+
+    private void finishWith(Outcome newOutcome, Throwable cause) {
+        if (outcome == null) {
+            outcome = newOutcome;
+        }
+        if (error == null) {
+            error = cause;
+        }
+    }
+
+    private void reconcile() {
+        stopTimer.cancel(false);
+        if (releasing || end.isDone()) {
+            return;
+        }
+        boolean leaving = outcome != null || grant != null && grant.ending;
+        boolean resumable = grant != null && grant.key != null;
+        boolean held = grant != null && registration != null && registration.holds(grant.token);
+        if (running == null && leaving && (held || !resumable || picker.triedAll())) {
+            release();
+            return;
+        }
+        // Also while a body stops, so that a slow one keeps others out.
+        if (registration == null && (grant == null || resumable)) {
+            registration = new Registration(picker.port(), spec, this);
+            long delay = Math.max(picker.backoffMillis(), holdOff.left());
+            registration.open(
+                    delay, resumable ? grant.key : null, resumable && grant.deadline.left() > 0, !picker.triedAll());
+        }
+        if (running == null && !leaving && held && grant.deadline.left() > stopTime()) {
+            runBody();
+        }
+        if (running != null && leaving) {
+            running.stop();
+        } else if (running != null && running.check()) {
+            stopTimer = EventLoop.after(running.millisUntilStop(), this::reconcile);
+        }
+    }
+
+    private long stopTime() {
+        return registration.ttl() / 5;
+    }
+
+    private void runBody() {
+        var leadership = new Leadership(grant.token, grant.deadline, stopTime());
+        running = leadership;
+        thread = EventLoop.thread("tenure-" + spec.election(), () -> {
+            boolean began = leadership.enter();
+            Throwable thrown = began ? invokeBody(leadership) : null;
+            boolean finished = leadership.leave();
+            EventLoop.run(() -> onBodyReturned(began, finished, thrown));
+        });
+        thread.setContextClassLoader(loader);
+        try {
+            thread.start();
+        } catch (OutOfMemoryError e) {
+            EventLoop.run(() -> onBodyReturned(false, false, e));
+        }
+    }
+
+    private Throwable invokeBody(Leadership leadership) {
+        try {
+            body.run(leadership);
+            return null;
+        } catch (Throwable e) {
+            return e;
+        }
+    }
+
+    private void onBodyReturned(boolean began, boolean finished, Throwable thrown) {
+        grant.ending |= running.handsOver();
+        if (began && spec.singleAttempt()) {
+            result = running.reported();
+            if (result == null && spec.options().reportsResult()) {
+                result = finished || thrown != null ? RunResult.of(thrown) : new RunResult("it was told to stop");
+            }
+        }
+        running = null;
+        thread = null;
+        if (finished || thrown instanceof Error) {
+            outcome = Outcome.FINISHED;
+            error = thrown;
+        } else if (thrown != null && !(thrown instanceof InterruptedException)) {
+            // Libraries turn an interrupt into exceptions of their own: that is no reason to end the campaign.
+            EventLoop.log(Level.WARNING, "the body of " + spec + " failed after it was told to stop", thrown);
+        }
+        if (began && spec.singleAttempt()) {
+            finishWith(Outcome.STOPPED, null);
+        }
+        reconcile();
+    }
+
+    private void release() {
+        releasing = true;
+        Registration last = registration;
+        Registration holder = grant == null || last != null && last.holds(grant.token) ? null : grant.registration;
+        inDoubt |= grant != null;
+        registration = null;
+        grant = null;
+        release(last, () -> release(holder, this::onReleased));
+    }
+
+    private void release(Registration registration, Runnable then) {
+        if (registration == null) {
+            then.run();
+        } else {
+            registration.release(result, then);
+        }
+    }
+
+    private void onReleased() {
+        releasing = false;
+        if (error != null) {
+            // Wrapped, or the future would treat a body's CancellationException as its own cancellation.
+            end.completeExceptionally(new CompletionException(error));
+        } else if (outcome != null) {
+            end.complete(outcome);
+        } else {
+            reconcile();
+        }
+    }
+
+    @Override
+    public void onRegistered() {
+        picker.responded();
+        unsupported = 0;
+    }
+
+    @Override
+    public void onElected(long token) {
+        if (grant == null) {
+            grant = new Grant(token);
+        }
+        if (grant.token == token) {
+            grant.registration = registration;
+        } else {
+            lose();
+        }
+        reconcile();
+    }
+
+    @Override
+    public void onGranted(long token, Json line, Deadline until) {
+        onElected(token);
+        if (grant != null && grant.token == token && !grant.lost) {
+            extend(line, until);
+            reconcile();
+        }
+    }
+
+    private void extend(Json response, Deadline until) {
+        lastLoggedError = "";
+        grant.idleUntil = null;
+        setDeadline(grant.deadline.max(until));
+        if (!response.text("resume").isEmpty()) {
+            grant.key = response.text("resume");
+        }
+    }
+
+    @Override
+    public void onHandOver(long token) {
+        if (grant != null && grant.token == token) {
+            grant.ending = true;
+            reconcile();
+        }
+    }
+
+    @Override
+    public void onLost(long token) {
+        if (grant != null && grant.token == token) {
+            lose();
+            reconcile();
+        }
+    }
+
+    private void lose() {
+        grant.lost = true;
+        grant.ending = true;
+        grant.key = null;
+        setDeadline(Deadline.past());
+    }
+
+    private void setDeadline(Deadline deadline) {
+        grant.deadline = deadline;
+        if (running != null) {
+            running.setDeadline(deadline);
+        }
+    }
+
+    @Override
+    public void onChecked(long token, Json response, Deadline until) {
+        picker.resetBackoff();
+        if (grant == null || grant.token != token || grant.lost) {
+            return;
+        }
+        Long current = response.flag("leads") ? response.number("token") : null;
+        if (current == null) {
+            setDeadline(Deadline.past());
+        } else if (current != token) {
+            lose();
+        } else {
+            extend(response, until);
+        }
+        // The port responds, but probably has no quorum. Move while there is time, once per lease.
+        if (grant.key != null && grant.deadline.left() < registration.ttl() / 2 && nextMove.left() == 0) {
+            nextMove = Deadline.in(registration.ttl());
+            registration.fail(
+                    TenureException.unreachable(picker.port(), "it has not renewed the lease for half its length"));
+        }
+        reconcile();
+    }
+
+    @Override
+    public boolean onCheckFailed(int consecutiveFailures) {
+        // Without a key only this registration keeps the tenure, and the deadline keeps that safe.
+        boolean hasTime = grant != null && grant.deadline.left() > 0;
+        return grant != null && grant.key != null || consecutiveFailures > 1 && !hasTime;
+    }
+
+    @Override
+    public void onBroken(TenureException cause) {
+        boolean sent = registration.wasSent();
+        boolean accepted = registration.wasAccepted();
+        registration = null;
+        if (accepted && nextWarning.left() == 0) {
+            nextWarning = Deadline.in(spec.ttl());
+            EventLoop.log(Level.WARNING, spec + " leaves its port: " + cause.getMessage(), null);
+        }
+        if (grant != null && grant.key != null) {
+            onResumeFailed(cause);
+            if (accepted) {
+                giveUpIfIdle(cause);
+            }
+        } else if (grant != null) {
+            grant.ending = true;
+        } else if (spec.singleAttempt()) {
+            boolean failed = sent && (cause.status() == 0 || cause.status() >= 500);
+            mayBeRegistered |= failed;
+            inDoubt |= failed && !cause.is("no_quorum"); // That response never follows a recorded slot.
+            onAttemptFailed(cause);
+        } else if (!isRetryable(cause)) {
+            finishWith(Outcome.STOPPED, cause);
+        } else if (isIdRejected(cause) && !cause.is(lastLoggedError)) {
+            lastLoggedError = cause.code();
+            EventLoop.log(Level.WARNING, spec + " keeps trying: " + cause.getMessage(), null);
+        }
+        picker.failed(cause);
+        reconcile();
+    }
+
+    /** Each resume renews the lease, which would keep others out although no body can run here. */
+    private void giveUpIfIdle(TenureException cause) {
+        if (running != null || grant.deadline.left() > 0) {
+            grant.idleUntil = null;
+        } else if (grant.idleUntil == null) {
+            grant.idleUntil = Deadline.in(spec.ttl());
+        } else if (grant.idleUntil.left() == 0) {
+            String text = spec + " gives up its leadership, because no check succeeds: " + cause.getMessage();
+            EventLoop.log(Level.WARNING, text, null);
+            holdOff = Deadline.in(spec.ttl());
+            lose();
+        }
+    }
+
+    private void onResumeFailed(TenureException cause) {
+        boolean isLate = grant.deadline.left() == 0;
+        // A single attempt must not retry forever, and an old port never reports tenure_over.
+        if (cause.is("tenure_over") || isLate && (cause.is("unsupported") || spec.singleAttempt() && running == null)) {
+            lose();
+        } else if (!isRetryable(cause)) {
+            grant.key = null;
+            finishWith(Outcome.STOPPED, cause);
+        }
+    }
+
+    private void onAttemptFailed(TenureException cause) {
+        if (outcome != null) {
+            return;
+        }
+        boolean exhausted = giveUp.left() == 0 && picker.failures() + 1 >= Math.max(ports.size(), MIN_TRIES);
+        if (cause.is("duplicate") && mayBeRegistered) {
+            inDoubt |= exhausted;
+            if (!exhausted) {
+                return; // Probably this attempt's earlier request, which its port is about to withdraw.
+            }
+        }
+        if (cause.is("not_elected") || cause.is("slot_taken") || isIdRejected(cause)) {
+            // The conflict may be with this candidate's own earlier request, and then nobody does the work.
+            String message = "the body of " + spec + " has not run, and perhaps no other has: an earlier request"
+                    + " was cut off, and now " + cause.getMessage();
+            finishWith(Outcome.SKIPPED, inDoubt ? TenureException.permanent("unknown_outcome", message) : null);
+        } else if (!cause.retryable() || cause.is("unsupported") && ++unsupported >= ports.size()) {
+            finishWith(Outcome.STOPPED, cause);
+        } else if (exhausted) {
+            finishWith(Outcome.STOPPED, Ports.allUnreachable(cause));
+        }
+    }
+
+    private static boolean isIdRejected(TenureException cause) {
+        return cause.is("duplicate") || cause.is("banned");
+    }
+
+    private static boolean isRetryable(TenureException cause) {
+        return cause.retryable() || isIdRejected(cause);
+    }
+}

@@ -1,0 +1,319 @@
+package tenure;
+
+import java.lang.System.Logger.Level;
+import java.util.List;
+import java.util.concurrent.Future;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.function.BiConsumer;
+import java.util.function.Consumer;
+
+/** One {@code PUT} at one port, with its checks and its {@code DELETE}. Confined to the {@link EventLoop}. */
+final class Registration {
+    /** Allowed for the first line, on top of the port's own store timeout. */
+    private static final long FIRST_LINE_TIMEOUT = 10_000;
+    /** A healthy port writes a line at least every 15 s. */
+    private static final long IDLE_TIMEOUT = 30_000;
+    /** Timeout of a request on which no lease depends. */
+    private static final long REQUEST_TIMEOUT = 2_000;
+
+    /** How long a port may wait for its store: briefly while other addresses are untried. */
+    private static final long FIRST_STORE_TIMEOUT = 1_500;
+
+    static final long RETRY_STORE_TIMEOUT = 5_000;
+    private static final long MAX_LEASE_MILLIS = 86_400_000;
+
+    /** The events of a registration. */
+    interface Listener {
+        void onRegistered();
+
+        void onElected(long token);
+
+        /** The first line has a token and a validity. */
+        void onGranted(long token, Json line, Deadline until);
+
+        void onHandOver(long token);
+
+        void onLost(long token);
+
+        /** The response to a check that was sent after {@code onElected} had named {@code token}. */
+        void onChecked(long token, Json response, Deadline until);
+
+        /** Returns whether to abandon this registration. */
+        boolean onCheckFailed(int consecutiveFailures);
+
+        void onBroken(TenureException cause);
+    }
+
+    private final Port port;
+    private final CandidateSpec spec;
+    private final Listener listener;
+    private Port.Stream stream;
+    private Future<?> timeoutTimer = EventLoop.NO_TIMER;
+    private Future<?> nextCheck = EventLoop.NO_TIMER;
+    private List<?> capabilities = List.of();
+    private String portId = "";
+    private Deadline putSent;
+    private long ttl;
+    private long hang;
+    private Long token;
+    private int failedChecks;
+    private boolean registered;
+    private boolean checking;
+    private boolean leaving;
+    private boolean closed;
+    private Runnable afterEnd;
+
+    Registration(Port port, CandidateSpec spec, Listener listener) {
+        this.port = port;
+        this.spec = spec;
+        this.listener = listener;
+        this.ttl = spec.ttl();
+    }
+
+    /** Contends, or resumes the tenure of {@code key}. If that is urgent, it leaves time for the other ports. */
+    void open(long delay, String key, boolean urgent, boolean firstPass) {
+        long limit = firstPass ? FIRST_STORE_TIMEOUT : RETRY_STORE_TIMEOUT;
+        long storeTimeout = urgent ? Math.min(limit, firstPass ? ttl / 5 : ttl / 2) : limit;
+        long firstLine = storeTimeout + (urgent ? 500 : FIRST_LINE_TIMEOUT + spec.waitMillis());
+        Consumer<List<?>> put = can -> put(can, key, storeTimeout, firstLine);
+        long millis = urgent ? Math.min(ttl / 4, REQUEST_TIMEOUT) : REQUEST_TIMEOUT;
+        timeoutTimer = EventLoop.after(
+                delay,
+                () -> port.call(Port.Request.get(), millis, info -> put.accept(info.list("can")), cause -> {
+                    if (cause.status() == 404) {
+                        put.accept(List.of()); // The first release has no such page.
+                    } else {
+                        fail(cause);
+                    }
+                }));
+    }
+
+    /**
+     * Sends a request, and repeats it while a load balancer routes it to the wrong port. The callback also gets the
+     * time just before the last try was sent.
+     */
+    private void callPinned(
+            Port.Request request,
+            Deadline timeout,
+            int tries,
+            BiConsumer<Json, Deadline> onResponse,
+            Consumer<TenureException> onFailure) {
+        Deadline sent = Deadline.in(0);
+        port.call(request, timeout.left(), response -> onResponse.accept(response, sent), cause -> {
+            if (!cause.is("wrong_port") || timeout.left() == 0) {
+                onFailure.accept(cause);
+                return;
+            }
+            // Jitter keeps several clients from moving in step with a round robin.
+            long delay = tries < 3 ? 0 : ThreadLocalRandom.current().nextLong(20);
+            Consumer<TenureException> keepCause = last -> onFailure.accept(timeout.left() == 0 ? cause : last);
+            EventLoop.after(delay, () -> callPinned(request, timeout, tries + 1, onResponse, keepCause));
+        });
+    }
+
+    long ttl() {
+        return ttl;
+    }
+
+    boolean holds(long expected) {
+        return !closed && token != null && token == expected;
+    }
+
+    boolean wasAccepted() {
+        return registered;
+    }
+
+    /** Whether the {@code PUT} may have reached the store. */
+    boolean wasSent() {
+        return stream != null;
+    }
+
+    private void put(List<?> can, String key, long storeTimeout, long firstLineTimeout) {
+        if (closed) {
+            return;
+        }
+        if (!can.containsAll(spec.requiredCapabilities(key))) {
+            String what = port + " is too old to support " + String.join(" and ", spec.requiredCapabilities(key));
+            fail(TenureException.transientError("unsupported", what + ". Upgrade Tenure there"));
+            return;
+        }
+        capabilities = can;
+        putSent = Deadline.in(0);
+        stream = port.open(spec.put(can, key, storeTimeout), this::read, this::fail);
+        resetTimeout(firstLineTimeout);
+    }
+
+    private void resetTimeout(long millis) {
+        timeoutTimer.cancel(false);
+        timeoutTimer =
+                EventLoop.after(millis, () -> fail(TenureException.unreachable(port, "no data for " + millis + " ms")));
+    }
+
+    private void read(String line) {
+        if (leaving || line.isBlank()) {
+            return;
+        }
+        Json event = Json.parse(line);
+        if (event == Json.INVALID) {
+            fail(TenureException.unreachable(port, "a line of its response is not JSON"));
+            return;
+        }
+        resetTimeout(IDLE_TIMEOUT + ttl);
+        Long namedToken = event.number("token");
+        switch (event.text("event")) {
+            case "contends" -> {
+                registered = true;
+                ttl = millisField(event, "ttl_ms", ttl);
+                hang = millisField(event, "hang_ms", ttl);
+                portId = event.text("port");
+                scheduleCheck(hang / 4);
+                listener.onRegistered();
+                if (namedToken != null && capabilities.contains("grant")) {
+                    token = namedToken;
+                    listener.onGranted(namedToken, event, putSent.plus(millisField(event, "valid_ms", 0)));
+                }
+            }
+            case "elected", "renewed" -> {
+                // An event grants no time: it may have sat in a buffer.
+                if (namedToken != null && !namedToken.equals(token)) {
+                    token = namedToken;
+                    listener.onElected(namedToken);
+                }
+                scheduleCheck(0);
+            }
+            case "hand_over" -> {
+                if (namedToken != null) {
+                    listener.onHandOver(namedToken);
+                }
+            }
+            case "lost" -> {
+                if (namedToken != null || token != null) {
+                    listener.onLost(namedToken == null ? token : namedToken);
+                }
+            }
+            case "refused" -> fail(TenureException.transientError("banned", port + ": " + event.text("why")));
+            case "left" -> fail(TenureException.unreachable(port, "it dropped the candidate"));
+            default -> {}
+        }
+    }
+
+    private static long millisField(Json json, String name, long fallback) {
+        Long millis = json.number(name);
+        return millis != null && millis > 0 && millis <= MAX_LEASE_MILLIS ? millis : fallback;
+    }
+
+    private void scheduleCheck(long millis) {
+        nextCheck.cancel(false);
+        if (!checking && !leaving && !closed) {
+            nextCheck = EventLoop.after(millis, this::check);
+        }
+    }
+
+    private void check() {
+        checking = true;
+        Long tokenAtSend = token;
+        // The validity counts from before the request, so that no delay extends it.
+        Deadline timeout = Deadline.in(Math.min(ttl / 4, FIRST_LINE_TIMEOUT));
+        callPinned(
+                spec.check(portId),
+                timeout,
+                1,
+                (response, sent) -> onChecked(tokenAtSend, sent, response),
+                this::onCheckFailed);
+    }
+
+    private void onChecked(Long tokenAtSend, Deadline sent, Json response) {
+        checking = false;
+        failedChecks = 0;
+        if (leaving || closed) {
+            return;
+        }
+        if (tokenAtSend == null) {
+            scheduleCheck(token == null ? hang / 4 : 0);
+            return;
+        }
+        ttl = millisField(response, "ttl_ms", ttl);
+        Deadline until = sent.plus(millisField(response, "valid_ms", 0));
+        scheduleCheck(until.left() < ttl / 2 ? ttl / 32 : ttl / 8);
+        listener.onChecked(tokenAtSend, response, until);
+    }
+
+    private void onCheckFailed(TenureException cause) {
+        checking = false;
+        if (leaving || closed) {
+            return;
+        }
+        if (cause.is("no_candidate") || listener.onCheckFailed(++failedChecks)) {
+            // The next PUT will show whether the error is permanent.
+            fail(TenureException.transientError(TenureException.UNREACHABLE, cause.getMessage()));
+        } else {
+            scheduleCheck(ttl / 32);
+        }
+    }
+
+    void fail(TenureException cause) {
+        if (closed) {
+            return;
+        }
+        close();
+        if (!leaving) {
+            listener.onBroken(cause);
+        } else if (afterEnd != null) {
+            afterEnd.run();
+        }
+    }
+
+    private void close() {
+        closed = true;
+        timeoutTimer.cancel(false);
+        nextCheck.cancel(false);
+        if (stream != null) {
+            stream.close();
+        }
+    }
+
+    /** Tells the port that no body runs. If that fails, the lease expires. */
+    void release(RunResult result, Runnable then) {
+        leaving = true;
+        timeoutTimer.cancel(false);
+        nextCheck.cancel(false);
+        Runnable end = () -> {
+            close();
+            then.run();
+        };
+        // Without the connection, a DELETE that names no token could hit another process with this id.
+        if (token == null && (closed || !registered)) {
+            close();
+            EventLoop.run(then);
+            return;
+        }
+        Long namedToken = token;
+        delete(capabilities.contains("result") ? result : null, end, cause -> {
+            // It was elected meanwhile. Only its own lines count: another process may have the same id.
+            if (cause.is("token_changed") && !closed && token != null && !token.equals(namedToken)) {
+                delete(null, end, again -> end.run());
+                return;
+            }
+            if (namedToken != null && !closed) {
+                String text = spec + " could not release; the lease will expire: " + cause.getMessage();
+                EventLoop.log(Level.WARNING, text, null);
+            }
+            end.run();
+        });
+    }
+
+    private void delete(RunResult result, Runnable end, Consumer<TenureException> onFailure) {
+        var request = spec.delete(portId, token, result);
+        callPinned(request, Deadline.in(REQUEST_TIMEOUT), 1, (response, sent) -> awaitEnd(end), onFailure);
+    }
+
+    /** The port ends the stream once its store has the release. Until then, a new attempt would fail. */
+    private void awaitEnd(Runnable end) {
+        if (closed) {
+            end.run();
+        } else {
+            afterEnd = end;
+            resetTimeout(Math.min(ttl / 4, REQUEST_TIMEOUT));
+        }
+    }
+}
