@@ -25,7 +25,7 @@ use crate::{
     machine::STOP_SIGNALS,
     options::StdinFrom,
     settings::Settings,
-    tree,
+    systemd, tree,
 };
 
 /// What was started.
@@ -82,6 +82,7 @@ pub(crate) struct Inheritance {
     pub(crate) stdin: OwnedFd,
     /// Standard input is a terminal, and this process group has it.
     pub(crate) terminal: bool,
+    pub(crate) front: u32,
     pub(crate) front_group: u32,
     /// Signals that are blocked.
     pub(crate) blocked: u64,
@@ -152,6 +153,9 @@ impl Children {
         let mut command = launch.command(&program.file, &program.name);
         command.args(&program.arguments);
         environment::prepare(&mut command, &self.settings, &self.id, occasion);
+        if !child.clear_env {
+            systemd::address_to_command(&mut command, self.given.front);
+        }
         let stdin = match child.stdin {
             StdinFrom::Inherit => Stdio::from(self.given.stdin.try_clone()?),
             StdinFrom::Null => Stdio::null(),

@@ -117,8 +117,8 @@ struct Front {
     again: Duration,
     manager: Manager,
     terminal: bool,
-    /// The command would be restarted after Ctrl-C, so Ctrl-C stops this instance, too.
-    stops_at_ctrl_c: bool,
+    /// A command that exits may be started again, so Ctrl-C must stop this instance, too.
+    may_restart: bool,
     output: Output,
 }
 
@@ -147,7 +147,7 @@ pub(crate) fn run(manager: Manager, settings: &Settings, output: Output) -> Outc
         again: AGAIN,
         manager,
         terminal,
-        stops_at_ctrl_c: settings.may_restart(),
+        may_restart: settings.may_restart(),
         output,
     };
     let code = front.watch();
@@ -228,7 +228,8 @@ impl Front {
                 }
             }
             self.act_in_time();
-            self.manager.pass_on();
+            let goes_on = self.stands_by.is_some() || self.may_restart;
+            self.manager.pass_on(goes_on && self.asked.is_none());
             if self.manager.asks() {
                 // A supervisor that does not answer is given up by the service manager.
                 let _ = self.crew.link.say(&Message::Ask, None);
@@ -305,12 +306,14 @@ impl Front {
             Message::Disarmed => (crew.guard, crew.lock) = (None, None),
             // The shell that waits for this process gets its terminal back, and wakes it later.
             Message::Stopped => _ = kill_process(getpid(), Signal::STOP),
+            Message::Standby => self.manager.stands_by(),
+            Message::Running(is_running) => self.manager.set_command_running(is_running),
             Message::Notify(text) => self.manager.tell(&text),
             Message::Runs { command } => {
                 if let Some(former) = crew.ear.take() {
                     former.dismiss();
                 }
-                crew.ear = Ear::start(command, self.stops_at_ctrl_c, self.output).ok();
+                crew.ear = Ear::start(command, self.may_restart, self.output).ok();
             }
             Message::Alive
             | Message::Hello { .. }
@@ -420,6 +423,7 @@ impl Front {
             self.on_message(message, file);
         }
         self.look_at_slate();
+        self.manager.set_command_running(false);
         let was_armed = self.crew.guard.is_some();
         let how = match end {
             // The supervisor ends by itself when nothing runs; only a fault of ours cuts it short.

@@ -28,7 +28,7 @@ use tenure_command::{
 use tenure_core::Moment;
 use tenure_quorum::clock;
 
-use crate::{machine::FAILED, signals};
+use crate::{machine::FAILED, signals, systemd};
 
 /// First argument of such a process.
 pub(crate) const WORD: &str = "__launch";
@@ -136,17 +136,22 @@ pub(crate) fn main(mut words: impl Iterator<Item = OsString>) -> ExitCode {
 /// Replaces this process. execvp(3) passes every file of an unknown format to the shell, even a
 /// program for another processor; here that is done only for a script without a `#!` line.
 fn exec(program: &Path, argv: &[OsString]) -> io::Error {
-    let execv = || -> io::Result<Errno> {
+    let environment = systemd::command_environment();
+    let execve = || -> io::Result<Errno> {
         // Rust ignores SIGPIPE, and exec keeps that. A handled signal gets its default back.
         signal_hook::flag::register(signal_hook::consts::SIGPIPE, Arc::default())?;
         let path = CString::new(program.as_os_str().as_bytes())?;
         let argv = argv.iter().map(|argument| CString::new(argument.as_bytes()));
-        let Err(errno) = nix::unistd::execv(&path, &argv.collect::<Result<Vec<_>, _>>()?);
+        let argv: Vec<_> = argv.collect::<Result<_, _>>()?;
+        let envp = environment
+            .iter()
+            .map(|(name, value)| CString::new([name.as_bytes(), value.as_bytes()].join(&b'=')));
+        let Err(errno) = nix::unistd::execve(&path, &argv, &envp.collect::<Result<Vec<_>, _>>()?);
         Ok(errno)
     };
-    match execv() {
+    match execve() {
         Ok(Errno::ENOEXEC) if is_plain_script(program) => {
-            Command::new("/bin/sh").arg(program).args(&argv[1..]).exec()
+            Command::new("/bin/sh").arg(program).args(&argv[1..]).envs(environment).exec()
         }
         Ok(errno) => errno.into(),
         Err(error) => error,

@@ -61,6 +61,7 @@ mod slate;
 mod slots;
 mod store;
 mod supervisor;
+mod systemd;
 mod tree;
 
 use std::{os::unix::process::CommandExt, process::ExitCode};
@@ -159,7 +160,8 @@ pub fn run(job: Job, global: &Global) -> Outcome<u8> {
         supervisor::run(settings, output)
     } else {
         let manager = Manager::find(settings.options.outside.notify);
-        manager.and_then(|manager| front::run(manager, &settings, output))
+        let ended = manager.and_then(|manager| front::run(manager, &settings, output));
+        ended.inspect(|code| systemd::exit_by_signal(*code))
     };
     match ended {
         Ok(code) => Ok(code),

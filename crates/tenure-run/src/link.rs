@@ -48,6 +48,10 @@ pub(crate) enum Message {
     Hurry,
     /// Supervisor to front: the command was stopped from the terminal, so should the front be.
     Stopped,
+    /// Supervisor to front: this instance does not lead, and waits.
+    Standby,
+    /// Supervisor to front: the command has started, or has exited.
+    Running(bool),
     /// Supervisor to front, for the service manager.
     Notify(String),
 }
@@ -70,6 +74,8 @@ impl fmt::Display for Message {
             Self::Interrupted => write!(f, "interrupted"),
             Self::Hurry => write!(f, "hurry"),
             Self::Stopped => write!(f, "stopped"),
+            Self::Standby => write!(f, "standby"),
+            Self::Running(is_running) => write!(f, "running {is_running}"),
             Self::Notify(text) => write!(f, "notify {text}"),
         }
     }
@@ -97,6 +103,8 @@ impl Message {
             "interrupted" => Self::Interrupted,
             "hurry" => Self::Hurry,
             "stopped" => Self::Stopped,
+            "standby" => Self::Standby,
+            "running" => Self::Running(first.parse().ok()?),
             "notify" => Self::Notify(rest.to_owned()),
             _ => return None,
         })
@@ -208,6 +216,8 @@ mod tests {
             Message::Ask,
             Message::Alive,
             Message::Stopped,
+            Message::Standby,
+            Message::Running(true),
             Message::Notify("READY=1\nSTATUS=a b".into()),
         ] {
             front.say(&message, Some(front.as_fd())).unwrap();

@@ -100,6 +100,8 @@ pub struct Manager {
     /// The supervisor was asked whether it lives, and has not answered.
     asked: bool,
     told: Option<Instant>,
+    /// With `--notify pass`: the command is running, and keeps the watchdog alive itself.
+    is_delegated: bool,
 }
 
 impl Manager {
@@ -118,23 +120,20 @@ impl Manager {
 
     fn connect(name: &OsStr, how: Notify) -> io::Result<Self> {
         let socket = Some((UnixDatagram::unbound()?, address(name)?));
-        if how == Notify::Pass {
-            let name = format!("tenure-notify-{}", std::process::id());
-            let proxy = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name)?)?;
-            proxy.set_nonblocking(true)?;
-            sockopt::set_socket_passcred(&proxy, true)?;
-            return Ok(Self {
-                socket,
-                proxy: Some((proxy, format!("@{name}"))),
-                ..Self::default()
-            });
-        }
         let micros: Option<u64> =
             std::env::var("WATCHDOG_USEC").ok().and_then(|text| text.parse().ok());
         let ours =
             std::env::var("WATCHDOG_PID").map_or(true, |pid| pid == std::process::id().to_string());
         let watchdog = micros.filter(|_| ours).map(|micros| Duration::from_micros(micros) / 2);
-        Ok(Self { socket, watchdog, ..Self::default() })
+        let mut manager = Self { socket, watchdog, ..Self::default() };
+        if how == Notify::Pass {
+            let name = format!("tenure-notify-{}", std::process::id());
+            let proxy = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name)?)?;
+            proxy.set_nonblocking(true)?;
+            sockopt::set_socket_passcred(&proxy, true)?;
+            manager.proxy = Some((proxy, format!("@{name}")));
+        }
+        Ok(manager)
     }
 
     /// Whether there is one.
@@ -144,11 +143,27 @@ impl Manager {
 
     /// Sets up the environment of the supervisor, which gives it to the command.
     pub(crate) fn prepare(&self, command: &mut Command) {
-        for variable in VARIABLES {
-            command.env_remove(variable);
+        match &self.proxy {
+            Some((_, name)) => _ = command.env("NOTIFY_SOCKET", name),
+            None => VARIABLES.iter().for_each(|variable| _ = command.env_remove(variable)),
         }
-        if let Some((_, name)) = &self.proxy {
-            command.env("NOTIFY_SOCKET", name);
+    }
+
+    /// A standby is ready, also with `--notify pass`: its command may not start for months.
+    pub(crate) fn stands_by(&self) {
+        if self.proxy.is_some() {
+            self.send(b"READY=1\nSTATUS=waits to lead", &[]);
+        }
+    }
+
+    /// The command has started or exited. With `--notify pass`, it has the watchdog while it runs.
+    pub(crate) fn set_command_running(&mut self, is_running: bool) {
+        self.is_delegated = is_running && self.proxy.is_some();
+        self.asked = false;
+        self.told = None;
+        if self.is_delegated && self.watchdog.is_some() {
+            // The command gets a whole interval to start.
+            self.send(b"WATCHDOG=1", &[]);
         }
     }
 
@@ -176,8 +191,9 @@ impl Manager {
         self.proxy.as_ref().map(|(socket, _)| socket)
     }
 
-    /// Passes on what the command said. Which process is the main one stays as it is.
-    pub(crate) fn pass_on(&mut self) {
+    /// Forwards the command's notifications, except those that would change the main process. If
+    /// this process outlives the command, the unit is not stopping when the command is.
+    pub(crate) fn pass_on(&mut self, outlives_command: bool) {
         while let Some(word) = self.proxy().and_then(Notification::receive) {
             if !word.is_heard() {
                 tracing::warn!(
@@ -186,7 +202,10 @@ impl Manager {
                 continue;
             }
             let lines = word.bytes.split(|byte| *byte == b'\n');
-            let kept: Vec<_> = lines.filter(|line| !line.starts_with(b"MAINPID=")).collect();
+            let is_dropped = |line: &&[u8]| {
+                line.starts_with(b"MAINPID") || (outlives_command && *line == b"STOPPING=1")
+            };
+            let kept: Vec<_> = lines.filter(|line| !is_dropped(line)).collect();
             self.send(&kept.join(&b'\n'), &word.files);
         }
     }
@@ -208,7 +227,7 @@ impl Manager {
 
     /// Until the next sign of life is due; none while one is waited for.
     pub(crate) fn due(&self) -> Option<Duration> {
-        let every = self.watchdog.filter(|_| !self.asked)?;
+        let every = self.watchdog.filter(|_| !self.asked && !self.is_delegated)?;
         Some(self.told.map_or(Duration::ZERO, |told| every.saturating_sub(told.elapsed())))
     }
 }

@@ -33,6 +33,7 @@ use crate::{
     connection,
     environment::candidate_id,
     machine::SAME_REQUEST,
+    notify::{self, Manager, Notify},
     report::{Event, Report},
     settings::Settings,
     tree::{self, Change},
@@ -144,10 +145,20 @@ async fn share(settings: Settings, partitions: u32, output: Output) -> Outcome<u
         holders: BTreeMap::new(),
         words: JoinSet::new(),
     };
+    // The commands come and go, so only this process can speak for the unit.
+    let how =
+        if settings.options.outside.notify == Notify::Off { Notify::Off } else { Notify::Auto };
+    let mut manager = Manager::find(how)?;
+    manager.tell("READY=1\nSTATUS=takes its share of the partitions");
     let (mut asked, mut hurries) = (None::<Instant>, false);
     // Once it was asked, it ends when nothing is left.
     while !(asked.is_some() && sharer.holders.is_empty()) {
+        if manager.asks() {
+            manager.heard();
+        }
+        let watchdog = manager.due();
         tokio::select! {
+            () = tokio::time::sleep(watchdog.unwrap_or_default()), if watchdog.is_some() => {}
             () = ends.next() => match asked {
                 // One request that was sent to this process and to its group.
                 Some(first) if first.elapsed() < SAME_REQUEST => {}
@@ -238,6 +249,7 @@ impl Sharer {
         command.env("TENURE_ID", self.id.as_str());
         // Said by this process, and not inherited from one around it.
         command.env_remove(super::environment::EVENT);
+        notify::VARIABLES.iter().for_each(|variable| _ = command.env_remove(variable));
         command.env(PARTITION, format!("{partition}:{}", std::process::id()));
         // What is typed is meant for this process, and it has the standard input.
         command.process_group(0).stdin(Stdio::null());

@@ -381,6 +381,8 @@ impl Supervisor {
         match kind {
             Kind::Command => {
                 self.workplace.children.take_terminal_back();
+                self.workplace.front.say(&Message::Running(false));
+                self.workplace.front.notify(&format!("STATUS=the command exited with {end}"));
                 self.tenure.is_idle =
                     self.settings.work.is_some() && self.workplace.children.never_began();
                 self.report.tell(&Event::ChildExited { token: self.tenure.token, code, signal });

@@ -58,7 +58,7 @@ impl Front {
         let pid = number_of(parent);
         // The front leads its group only if a shell with job control has started it.
         let front_group = tree::group_of(pid).unwrap_or(pid);
-        let given = Inheritance { stdin, terminal, front_group, blocked };
+        let given = Inheritance { stdin, terminal, front: pid, front_group, blocked };
         Ok((Self { pid, link, is_alive: true, pidfd }, given, Slate::from_file(slate), ward))
     }
 

@@ -6,6 +6,7 @@ use tenure_core::{Sighting, View};
 use super::{Supervisor, words};
 use crate::{
     contest::{News, Order},
+    link::Message,
     machine::{Input, Phase},
     report::Event,
 };
@@ -42,6 +43,7 @@ impl Supervisor {
             News::Late { .. } | News::Unheard | News::Paused => {}
             News::Waiting(position, queue) => {
                 report.tell(&candidacy.queue(position, queue, waits));
+                self.workplace.front.say(&Message::Standby);
                 self.workplace.children.queue_hook(self.occasion("standby", false));
                 self.look_for_rival();
             }

@@ -56,6 +56,7 @@ impl Workplace {
             self.front.say(&Message::Runs { command: child });
         }
         report.tell_each(token.map(|token| Event::ChildStarted { token, child }));
+        self.front.say(&Message::Running(true));
         self.front.notify(&format!("STATUS=leads {}", occasion.election));
         Ok(())
     }

@@ -49,6 +49,11 @@ pub(super) struct Machines {
 impl Machines {
     /// Boots all of them. Gives nothing where this computer cannot run systemd.
     pub(super) fn new() -> Option<Self> {
+        Self::only(&PLACES.map(|(name, _)| name))
+    }
+
+    /// Like [`Self::new`], with only these machines.
+    pub(super) fn only(names: &[&'static str]) -> Option<Self> {
         let mounts = fs::read_to_string("/proc/mounts").unwrap();
         let groups = mounts.lines().find(|line| line.split(' ').nth(2) == Some("cgroup2"));
         let group = groups.and_then(|line| line.split(' ').nth(1)).map(Path::new);
@@ -74,7 +79,7 @@ impl Machines {
         let _ = switch.stdout.take().unwrap().take(6).read_to_string(&mut word);
         assert_eq!(word, "ready\n", "no switch can be made");
         let mut machines = Self { switch, running: BTreeMap::new(), group, dir, _permit: permit };
-        for (name, _) in PLACES {
+        for name in names {
             machines.boot(name);
         }
         Some(machines)

@@ -8,6 +8,7 @@ mod postgres;
 mod schedules;
 mod services;
 mod stage;
+mod systemd;
 mod three_machines;
 
 /// The quorum of all recipes.
