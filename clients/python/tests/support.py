@@ -119,7 +119,7 @@ class Stage:
 
     def start(self, *command: str, **variables: str) -> Process:
         usual = {"TENURE_HTTP": self.url, "ELECTION": self.election}
-        usual["PYTHONPATH"] = str(HERE / "apps")
+        usual["PYTHONPATH"] = os.pathsep.join([str(HERE / "apps"), os.getenv("PYTHONPATH", ".")])
         self._processes.append(Process(list(command), self.folder, **{**usual, **variables}))
         return self._processes[-1]
 

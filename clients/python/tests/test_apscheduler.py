@@ -141,7 +141,7 @@ def test_jobs_due_at_the_start_run_only_if_nobody_else_leads(
     first = start("a")
     assert {next_run()[0] for _ in range(3)} == {"refresh", "before", "after"}
     start("b")
-    time.sleep(0.5)  # The test double does not show its queue.
+    time.sleep(1.5)  # Long enough for it to count as having waited.
     first.shutdown()
     until("three logged skips", lambda: caplog.text.count("skipping the runs") == 3)
     assert runs.empty()

@@ -95,6 +95,14 @@ def test_the_parent_of_a_reloader_does_not_lead(stage: Stage) -> None:
     )
 
 
+def test_the_parent_of_runserver_never_leads(stage: Stage) -> None:
+    settings = "SECRET_KEY = 'x'; DEBUG = True; ROOT_URLCONF = 'app'; urlpatterns = []"
+    slow_start = f"import time; time.sleep(1); {settings}"
+    (stage.folder / "app.py").write_text(FLASK_APP.split("flask.Flask")[0] + slow_start)
+    server = stage.python("-m", "django", "runserver", free_address(), "--settings=app")
+    assert server.says("pid").token != server.popen.pid
+
+
 LOCAL_APP = """
 import os, common, tenure
 node = tenure.local()

@@ -38,9 +38,8 @@ class Campaign<T> {
   readonly #signal: AbortSignal | undefined;
   #result = failedRun('the body did not start');
   /** Whether a failed `PUT` of this campaign may still be registered, or may have taken the slot. */
-  #mayBeRegistered = false;
-  #mayHaveSlot = false;
   #registeredUntil = 0;
+  #mayHaveSlot = false;
 
   constructor(election: string, body: Body<T>, options: TryOptions) {
     if (typeof body !== 'function') throw new TypeError('the second argument must be the function that a leader runs');
@@ -70,7 +69,7 @@ class Campaign<T> {
     } catch (error) {
       if (this.#signal?.aborted) return undefined;
       if (candidacy.putSent && !hasCode(error, 'duplicate') && (!(error instanceof Refused) || error.retryable)) {
-        this.#mayBeRegistered = true;
+        this.#registeredUntil = now() + 2 * candidacy.ttlMs;
         this.#mayHaveSlot ||= !hasCode(error, 'no_quorum');
       }
       return this.#onRejected(error);
@@ -104,7 +103,7 @@ class Campaign<T> {
     if (hasCode(error, 'slot_taken', 'not_elected') && this.#mayHaveSlot && options.slot !== undefined) {
       throw unknown('an earlier request of this process may have taken the slot');
     }
-    const isIdInUse = hasCode(error, 'duplicate') && !this.#mayBeRegistered && now() >= waitUntil;
+    const isIdInUse = hasCode(error, 'duplicate') && this.#registeredUntil === 0 && now() >= waitUntil;
     if (hasCode(error, 'not_elected', 'slot_taken') || (isSingleAttempt && (isIdInUse || hasCode(error, 'banned')))) {
       this.#selector.succeeded();
       if (options.slot !== undefined) this.#logSkippedSlot(error as Refused, options.slot);

@@ -59,7 +59,8 @@ class Candidacy:
         self.token: int | None = None
         self.deadline = 0.0
         self.ttl = self._hang = config.ttl
-        self.lost = self.hand_over = self.put_sent = self.accepted = self.queued = False
+        self.lost = self.hand_over = self.put_sent = self.accepted = False
+        self.queued_since = math.inf
         #: Why no port holds this candidate any more.
         self.failure: BaseException | None = None
         self._config = config
@@ -261,7 +262,8 @@ class Candidacy:
             self._selector.succeeded()
             self.ttl = _seconds(line, "ttl_ms") or self.ttl
             self._hang = _seconds(line, "hang_ms") or self.ttl
-            self.queued |= self.token is None and line.get("position") is not None
+            if self.token is None and line.get("position") is not None:
+                self.queued_since = clock()
         elif event == "elected" and token is not None:
             self._latest_token = token
             self._check_now = True

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dis
+import os
 import sys
 import threading
 from types import FrameType
@@ -28,6 +29,14 @@ def main_thread_is_in(functions: set[tuple[str, str]]) -> bool:
     while frame and (frame.f_globals.get("__name__"), frame.f_code.co_name) not in functions:
         frame = frame.f_back
     return frame is not None
+
+
+def is_reloader_parent() -> bool:
+    # Django loads the application long before it starts its reloader.
+    will_reload = sys.argv[1:2] == ["runserver"] and "--noreload" not in sys.argv
+    if will_reload and "django.utils.autoreload" in sys.modules:
+        return os.environ.get("RUN_MAIN") != "true"
+    return main_thread_is_in(RELOADER_LOOPS)
 
 
 def awaits_result(caller: FrameType) -> bool:

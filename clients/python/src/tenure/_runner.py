@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from ._candidacy import Candidacy, Config
 from ._errors import Error, Refused, Unavailable, is_retryable
-from ._host import RELOADER_LOOPS, main_thread_is_in
+from ._host import is_reloader_parent
 from ._io_thread import log, submit
 from ._leadership import Leadership, Lease
 from ._notify import Notifier, clock
@@ -28,6 +28,8 @@ NOT_OUR_TURN = ("not_elected", "slot_taken")
 REJECTED = ("duplicate", "banned")
 # A development server starts its reloader within this many seconds of loading the application.
 RELOADER_WINDOW = 30
+# A store may queue a candidate briefly even if the election is vacant.
+MAX_UNCONTESTED_WAIT = 0.5
 
 
 class Runner:
@@ -48,7 +50,7 @@ class Runner:
         self._error: BaseException | None = None
         self._started = self._ended = self._contested = False
         # Whether an earlier PUT of this runner may still be registered, or may have taken the slot.
-        self._may_be_registered = self._may_have_slot = False
+        self._may_have_slot = False
         self._registered_until = 0.0
 
     # Called by the application's thread or task.
@@ -150,8 +152,6 @@ class Runner:
             return False
         self._contested |= candidacy.accepted
         self._may_have_slot |= candidacy.accepted
-        if candidacy.accepted:
-            self._registered_until = clock() + 2 * candidacy.ttl
         if stranded:
             failure = Unavailable(
                 f"{self._selector.port} holds the tenure of {config.election}, but no check has "
@@ -175,7 +175,7 @@ class Runner:
                 "check that a port is running and can reach its store"
             )
         if candidacy.put_sent and code not in REJECTED:
-            self._may_be_registered = True
+            self._registered_until = clock() + 2 * candidacy.ttl
             self._may_have_slot |= code != "no_quorum"
         # After a port's crash, the candidate with our id is our own until its lease expires.
         expected = code == "duplicate" and clock() < self._registered_until
@@ -202,7 +202,7 @@ class Runner:
                 *(slot, election, taken[1], election),
             )
         is_waiting = clock() < (self.config.wait_until or 0)
-        may_retry = self._may_be_registered or is_waiting
+        may_retry = self._registered_until > 0 or is_waiting
         return code in NOT_OUR_TURN or (code in REJECTED and not may_retry)
 
     async def _offer_leases(self, candidacy: Candidacy) -> None:
@@ -221,7 +221,8 @@ class Runner:
             self._arm_timer(candidacy)
             lease = Lease(candidacy.deadline, candidacy.stop_time, self.notifier)
             offer = Leadership(candidacy.token, lease.deadline, lease.stop_time, lease)
-            offer.uncontested = not (self._contested or candidacy.queued)
+            has_waited = clock() - candidacy.queued_since > MAX_UNCONTESTED_WAIT
+            offer.uncontested = not (self._contested or has_waited)
             self._offer = offer
             self.notifier.notify()
             await self._wait_for_body(offer, candidacy.ttl)
@@ -256,7 +257,7 @@ class Runner:
     def _on_change(self) -> None:
         """Applies the state of the candidacy to the running body."""
         is_starting = clock() - self._created < RELOADER_WINDOW
-        if is_starting and not self.stopped and main_thread_is_in(RELOADER_LOOPS):
+        if is_starting and not self.stopped and is_reloader_parent():
             log.info("not contending for %s in the parent of a reloader", self.config.election)
             self.stop()
         candidacy = self._candidacy

@@ -220,14 +220,15 @@ class _Scheduler(base.BaseScheduler):  # type: ignore[misc]
         self._changed_jobs: dict[tuple[str, str], float] = {}
         self._immediate_jobs: set[str] = set()
         self.add_listener(self._on_job_change, events.EVENT_JOB_ADDED | events.EVENT_JOB_MODIFIED)
-        self.add_listener(self._on_start, events.EVENT_SCHEDULER_STARTED)
 
-    def start(self, *args: Any, **options: Any) -> None:
+    def start(self, paused: bool = False) -> None:
         for executor in self._executors.values():
             _reject_process_pool(executor)
         was_running = self.running
+        if not (was_running or paused):
+            self._contend()
         try:
-            super().start(*args, **options)
+            super().start(paused)
         except BaseException:
             if not was_running:  # Such as Ctrl-C in a BlockingScheduler.
                 self._detach()
@@ -242,7 +243,7 @@ class _Scheduler(base.BaseScheduler):  # type: ignore[misc]
         was_paused = self.state == base.STATE_PAUSED
         super().resume()
         if was_paused:
-            self._on_start(None)
+            self._contend()
 
     def shutdown(self, wait: bool = True) -> None:
         """Returns queued jobs to a shared store, and releases when the other jobs have ended."""
@@ -250,9 +251,8 @@ class _Scheduler(base.BaseScheduler):  # type: ignore[misc]
         self._campaign.close(wait and _current.get(None) is None)  # A job cannot wait for itself.
         super().shutdown(wait)
 
-    def _on_start(self, _event: object) -> None:
-        if self.state == base.STATE_RUNNING:
-            self._campaign = self._template.copy().start(self._lead)
+    def _contend(self) -> None:
+        self._campaign = self._template.copy().start(self._lead)
 
     def _on_job_change(self, event: Any) -> None:
         if isinstance(self._jobstores.get(event.jobstore), MemoryJobStore):
@@ -446,6 +446,15 @@ class BlockingScheduler(_Scheduler, blocking.BlockingScheduler):  # type: ignore
 
 class AsyncIOScheduler(_Scheduler, asyncio_scheduler.AsyncIOScheduler):  # type: ignore[misc]
     """Runs on an event loop. Jobs that are coroutines are cancelled when they should stop."""
+
+    def start(self, paused: bool = False) -> None:
+        self._loop = asyncio.get_running_loop()
+        super().start(paused)
+
+    def _contend(self) -> None:
+        # `resume` may be called from any thread.
+        self._campaign = self._template.copy()
+        self._loop.call_soon_threadsafe(self._campaign.start, self._lead)
 
     def shutdown(self, wait: bool = True) -> None:
         super().shutdown(wait=False)  # As in APScheduler: it must not block the loop.
