@@ -18,7 +18,7 @@ use super::{
 };
 use crate::json::millis;
 
-/// A lease must outlive a change of the quorum leader.
+/// A lease must last this many election timeouts, to outlive a change of the quorum leader.
 const MIN_ELECTION_TIMEOUTS: u32 = 3;
 /// Upper limit of `hang_ms`, `wait_ms` and `timeout_ms`.
 const MAX_DURATION: Duration = Duration::from_secs(24 * 60 * 60);
@@ -59,7 +59,7 @@ pub(super) struct Application {
     pub(super) process: Option<Process>,
     /// The client checks its lease, and counts as gone when it is silent for so long.
     pub(super) hang: Option<Duration>,
-    /// The client wants an answer only when it leads, or after this long.
+    /// The response starts only when the client leads, or fails after this long.
     pub(super) wait: Option<Duration>,
     /// The client leads only if this slot is not taken.
     pub(super) slot: Option<Value>,
@@ -108,44 +108,44 @@ impl Application {
     pub(super) async fn read(
         state: &State,
         (election, id): (ElectionName, CandidateId),
-        asked: &Target,
+        target: &Target,
         caller: Caller,
     ) -> Result<Self, Problem> {
         let received = clock::moment();
-        asked.knows(&PARAMETERS)?;
-        let timeout = duration(asked, "timeout_ms")?;
+        target.knows(&PARAMETERS)?;
+        let timeout = duration(target, "timeout_ms")?;
         let store_deadline = Instant::now() + timeout.unwrap_or(STORE_TIMEOUT);
-        let ticket: Option<Ticket> = asked.value("resume")?;
+        let ticket: Option<Ticket> = target.value("resume")?;
         if ticket.is_some() && !state.is_at_quorum() {
             return Err(Problem::only_leases("a tenure there ends with the port that holds it"));
         }
         let ttl = match ticket {
             Some(ticket) => ticket.ttl,
-            None => by_deadline(store_deadline, lease(state, asked)).await??,
+            None => by_deadline(store_deadline, lease(state, target)).await??,
         };
-        let process = process(asked, caller).await?;
-        let checks = asked.value("checks")?.unwrap_or(false);
-        let hang = duration(asked, "hang_ms")?;
-        let wants_ticket = ticket.is_some() || asked.value("resumable")?.unwrap_or(false);
-        let wants_grant = asked.value("grant")?.unwrap_or(false);
+        let process = process(target, caller).await?;
+        let checks = target.value("checks")?.unwrap_or(false);
+        let hang = duration(target, "hang_ms")?;
+        let wants_ticket = ticket.is_some() || target.value("resumable")?.unwrap_or(false);
+        let wants_grant = target.value("grant")?.unwrap_or(false);
         if !checks && (hang.is_some() || wants_ticket || wants_grant) {
             let why = "hang_ms, grant, resumable and resume are for a client that checks its lease";
             return Err(Problem::bad("the request lacks checks=true", why, "add it"));
         }
-        // Only silence tells that another machine has vanished.
+        // Without a watched process, only missing checks show that the client is gone.
         let hang = hang.filter(|_| process.is_some()).unwrap_or_default().max(ttl.get());
         // A client that moves may repeat its whole request: it has waited, and has its slot.
-        let slot_since = slot(asked, "slot_since")?;
-        let slot = slot(asked, "slot")?.filter(|_| ticket.is_none());
-        let wait = duration(asked, "wait_ms")?.filter(|_| ticket.is_none());
+        let slot_since = slot(target, "slot_since")?;
+        let slot = slot(target, "slot")?.filter(|_| ticket.is_none());
+        let wait = duration(target, "wait_ms")?.filter(|_| ticket.is_none());
         let is_single = wait.is_some() || slot.is_some();
         Ok(Self {
-            value: asked.text("value").unwrap_or(id.as_str()).to_owned(),
+            value: target.text("value").unwrap_or(id.as_str()).to_owned(),
             election,
             id,
             ttl,
-            priority: asked.value("priority")?.unwrap_or(0),
-            rank: asked.value("rank")?.unwrap_or(0),
+            priority: target.value("priority")?.unwrap_or(0),
+            rank: target.value("rank")?.unwrap_or(0),
             process,
             hang: checks.then_some(hang),
             wait: wait.or(slot.as_ref().map(|_| Duration::ZERO)),
@@ -155,15 +155,15 @@ impl Application {
             wants_ticket: wants_ticket && state.is_at_quorum(),
             ticket,
             grant_from: wants_grant.then_some(received),
-            reports_run: asked.value("run")?.unwrap_or(false) && (is_single || ticket.is_some()),
+            reports_run: target.value("run")?.unwrap_or(false) && (is_single || ticket.is_some()),
             fails_over: timeout.is_some(),
             store_deadline,
         })
     }
 }
 
-fn duration(asked: &Target, name: &str) -> Result<Option<Duration>, Problem> {
-    match asked.value(name)?.map(Duration::from_millis) {
+fn duration(target: &Target, name: &str) -> Result<Option<Duration>, Problem> {
+    match target.value(name)?.map(Duration::from_millis) {
         Some(length) if length > MAX_DURATION => {
             let next = format!("{name}={} or less", millis(MAX_DURATION));
             Err(Problem::bad(format!("{name} is too long"), "a day is the longest", next))
@@ -172,45 +172,45 @@ fn duration(asked: &Target, name: &str) -> Result<Option<Duration>, Problem> {
     }
 }
 
-fn slot(asked: &Target, name: &str) -> Result<Option<Value>, Problem> {
+fn slot(target: &Target, name: &str) -> Result<Option<Value>, Problem> {
     let refuse = |why: String| Problem::bad("that is no slot", why, "slot=2026-11-21T05:00");
-    match asked.text(name) {
+    match target.text(name) {
         Some("") => Err(refuse(String::from("it is empty"))),
         text => text.map(Value::new).transpose().map_err(|error| refuse(error.to_string())),
     }
 }
 
-async fn lease(state: &State, asked: &Target) -> Result<Ttl, Problem> {
+async fn lease(state: &State, target: &Target) -> Result<Ttl, Problem> {
     let next = "leave ttl_ms out to get the default lease";
-    let ttl = asked.value("ttl_ms")?.map(|ms| Ttl::new(Duration::from_millis(ms))).transpose();
+    let ttl = target.value("ttl_ms")?.map(|ms| Ttl::new(Duration::from_millis(ms))).transpose();
     let ttl = ttl.map_err(|error| Problem::bad("that is no lease", error, next))?;
-    let least = match state.way.source()? {
+    let min_ttl = match state.way.source()? {
         Source::Quorum(client) => {
             let status = client.cluster().await?.status;
-            // In calm it is shorter for a while: what suits only that would be refused later.
+            // The timeout adapts. A lease that fits only its current value would be refused later.
             status.longest_election_timeout.or(status.election_timeout)
         }
         // Connecting says whether the store can keep it.
         Source::Leases(..) => None,
     };
-    let least = least.unwrap_or_default() * MIN_ELECTION_TIMEOUTS;
-    let usual = || Ttl::new(least).unwrap_or(Ttl::USUAL).max(Ttl::USUAL);
-    let ttl = ttl.unwrap_or_else(usual);
-    if ttl.get() < least {
+    let min_ttl = min_ttl.unwrap_or_default() * MIN_ELECTION_TIMEOUTS;
+    let default_ttl = || Ttl::new(min_ttl).unwrap_or(Ttl::USUAL).max(Ttl::USUAL);
+    let ttl = ttl.unwrap_or_else(default_ttl);
+    if ttl.get() < min_ttl {
         let why = "the quorum may need longer to replace a leader that went silent";
-        let next = format!("ttl_ms={} or more", millis(least));
+        let next = format!("ttl_ms={} or more", millis(min_ttl));
         return Err(Problem::bad(format!("a lease of {ttl} is too short here"), why, next));
     }
     Ok(ttl)
 }
 
 /// The process with which the client's work ends, if this port can watch it.
-async fn process(asked: &Target, caller: Caller) -> Result<Option<Process>, Problem> {
-    let started = asked.value("pid_started")?;
-    let host = asked.text("pid_host").map(str::to_owned);
-    let claim = asked.value("pid")?.map(|pid| Claim { pid, started, host });
+async fn process(target: &Target, caller: Caller) -> Result<Option<Process>, Problem> {
+    let started = target.value("pid_started")?;
+    let host = target.text("pid_host").map(str::to_owned);
+    let claim = target.value("pid")?.map(|pid| Claim { pid, started, host });
     let find = || Process::of(caller.other, caller.own, claim.clone());
-    match asked.text("ends") {
+    match target.text("ends") {
         None if claim.is_some() => Ok(find().await.ok()),
         None | Some("lease") => Ok(None),
         Some("process") => find().await.map(Some).map_err(|why| {

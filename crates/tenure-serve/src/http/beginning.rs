@@ -7,20 +7,20 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{
     application::{Application, STORE_TIMEOUT, by_deadline, store_timed_out},
-    candidates::{DUPLICATE_ADVICE, FAREWELL, LOOK, Registration},
+    candidates::{DUPLICATE_ADVICE, POLL_INTERVAL, Registration, WITHDRAW_TIMEOUT},
     problem::Problem,
 };
 
 /// Waits until the response may start. Also returns the leadership if the candidate has won by then.
 pub(super) async fn begin(
     mut campaign: Campaign,
-    wanted: &Application,
-    shared: &Registration,
+    request: &Application,
+    registration: &Registration,
     elector: &Elector,
 ) -> Result<(Campaign, Option<Leadership>), Problem> {
-    let begun = Instant::now();
-    let Ok(first) = timeout_at(wanted.store_deadline, registered(&mut campaign)).await else {
-        if wanted.ticket.is_none() {
+    let started = Instant::now();
+    let Ok(first) = timeout_at(request.store_deadline, registered(&mut campaign)).await else {
+        if request.ticket.is_none() {
             // A slow store may still grant the election, and nobody would use or release it.
             let elector = elector.clone();
             tokio::spawn(async move {
@@ -31,33 +31,33 @@ pub(super) async fn begin(
         return Err(store_timed_out());
     };
     let first = first?;
-    if let Some(ticket) = wanted.ticket {
-        compare(ticket, wanted, elector).await?;
+    if let Some(ticket) = request.ticket {
+        verify_ticket(ticket, request, elector).await?;
     }
-    let Some(wait) = wanted.wait else { return Ok((campaign, first)) };
+    let Some(wait) = request.wait else { return Ok((campaign, first)) };
     let leads = async {
         let leadership = match first {
             Some(leadership) => leadership,
             None => {
-                let elected = timeout_at(begun + wait, campaign.elected()).await;
-                elected.map_err(|_| not_elected(wanted))?.map_err(|error| failed(&error))?
+                let elected = timeout_at(started + wait, campaign.elected()).await;
+                elected.map_err(|_| not_elected(request))?.map_err(|error| failed(&error))?
             }
         };
-        for slot in wanted.slot_since.iter().chain(&wanted.slot) {
-            take_slot(&leadership, slot, wanted).await?;
+        for slot in request.slot_since.iter().chain(&request.slot) {
+            take_slot(&leadership, slot, request).await?;
         }
         Ok(leadership)
     };
     let leads = tokio::select! {
         biased;
-        () = shared.stopped(wanted.process.as_ref()) => Err(not_elected(wanted)),
+        () = registration.stopped(request.process.as_ref()) => Err(not_elected(request)),
         leads = leads => leads,
     };
     match leads {
         Ok(leadership) => Ok((campaign, Some(leadership))),
         Err(problem) => {
             // The client may try again at once, under the same id.
-            campaign.withdraw(FAREWELL).await;
+            campaign.withdraw(WITHDRAW_TIMEOUT).await;
             Err(problem)
         }
     }
@@ -66,17 +66,21 @@ pub(super) async fn begin(
 /// Waits until the store has queued, elected or refused the candidate.
 async fn registered(campaign: &mut Campaign) -> Result<Option<Leadership>, Problem> {
     while campaign.position().is_none() {
-        if let Ok(elected) = timeout(LOOK, campaign.elected()).await {
+        if let Ok(elected) = timeout(POLL_INTERVAL, campaign.elected()).await {
             return elected.map(Some).map_err(|error| failed(&error));
         }
     }
     Ok(None)
 }
 
-/// A ticket that names a longer lease than its session has would make this port promise too much.
-async fn compare(ticket: Ticket, wanted: &Application, elector: &Elector) -> Result<(), Problem> {
-    let seen = elector.leader(wanted.election.as_str());
-    let seen = by_deadline(wanted.store_deadline, seen).await?.ok();
+/// A ticket with a longer lease than its session's would make this port promise too much time.
+async fn verify_ticket(
+    ticket: Ticket,
+    request: &Application,
+    elector: &Elector,
+) -> Result<(), Problem> {
+    let seen = elector.leader(request.election.as_str());
+    let seen = by_deadline(request.store_deadline, seen).await?.ok();
     match seen.as_ref().and_then(|seen| seen.view.leader()).filter(|it| it.token == ticket.token) {
         Some(leader) if leader.ttl == ticket.ttl => Ok(()),
         Some(_) => {
@@ -94,7 +98,7 @@ async fn compare(ticket: Ticket, wanted: &Application, elector: &Elector) -> Res
 async fn take_slot(
     leadership: &Leadership,
     slot: &Value,
-    wanted: &Application,
+    request: &Application,
 ) -> Result<(), Problem> {
     let unknown = |why: String| {
         let what = format!("slot {slot} may be taken now, with its work not done");
@@ -106,7 +110,7 @@ async fn take_slot(
         Ok(Ok(Taken::Before(taken))) => Err(Problem::new(
             StatusCode::CONFLICT,
             "slot_taken",
-            format!("slot {slot} of {} is not this candidate's", wanted.election),
+            format!("slot {slot} of {} is not this candidate's", request.election),
             format!("token {} has taken {}, which is the same or later", taken.token, taken.name),
             "skip this work; slots are compared byte by byte",
         )),
@@ -115,11 +119,11 @@ async fn take_slot(
     }
 }
 
-pub(super) fn not_elected(wanted: &Application) -> Problem {
+pub(super) fn not_elected(request: &Application) -> Problem {
     Problem::new(
         StatusCode::CONFLICT,
         "not_elected",
-        format!("{} does not lead {}", wanted.id, wanted.election),
+        format!("{} does not lead {}", request.id, request.election),
         "another candidate leads, or nobody may lead just now",
         "skip the work, or try again later",
     )
@@ -132,7 +136,7 @@ pub(super) fn failed(error: &Error) -> Problem {
         }
         Error::Refused(refusal) => Problem::refused(refusal),
         Error::Client(error) => error.clone().into(),
-        // No renewal was answered: the tenure may last.
+        // No renewal was acknowledged, but the tenure may still exist.
         Error::Lost(Lost { loss: Loss::Expired, .. }) => {
             Problem::no_quorum("no renewal of the lease was answered in time")
         }

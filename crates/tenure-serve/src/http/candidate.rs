@@ -1,20 +1,17 @@
 //! A candidate that is an HTTP connection: it contends for as long as the connection lives.
 //!
-//! Two clocks are between the quorum and the program that acts: this process holds the lease, and
-//! the client believes what it was told. So nothing is given up before the latest moment that the
-//! client was told has passed, unless it said that its work has stopped, or (`ends=process`) had
-//! said that its work cannot outlive its process and that process is dead. Until then this process
-//! goes on renewing. When it dies itself, its death proves nothing about the client's work: its
-//! sessions are not those of this process (`local_proof(false)`), and run out by the quorum's
-//! clock.
+//! This process holds the lease, and the client acts until the deadline that it was given. So the
+//! tenure is released only after the latest such deadline, unless the client reports that its work
+//! has stopped, or its process is dead and the work ends with it (`ends=process`). Until then this
+//! process keeps renewing. Its own death proves nothing about the client's work, so its sessions
+//! use `local_proof(false)` and expire by the quorum's clock.
 //!
-//! A client with a ticket may have heard a later moment from another port. Its tenure is therefore
-//! given up by its word or its death alone; when it is gone, this process only stops renewing.
+//! A client with a ticket may have got a later deadline from another port. Its tenure is therefore
+//! released only by its request or its death; when it disconnects, this process only stops renewing.
 //!
-//! The client can count with its own clock, because it counts from its *sending*: a question
-//! `check` that it sent at `t` and that is answered with `valid_ms` makes it believe until `t +
-//! valid_ms`, however long either way took. On this machine both have the same clock, that of
-//! `/proc/uptime`, and each line says until when it may be believed by that.
+//! The client can use its own clock because it counts from *sending*: a check sent at `t` is valid
+//! until `t + valid_ms`, whatever the network delay. A client on this machine can instead compare
+//! each event's `until_uptime` with `/proc/uptime`.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -29,7 +26,7 @@ use super::{
     application::{Application, by_deadline},
     beginning::{begin, failed, not_elected},
     body::Body,
-    candidates::{FAREWELL, LOOK, PORT_ID, Registration},
+    candidates::{POLL_INTERVAL, PORT_ID, Registration, WITHDRAW_TIMEOUT},
     lines::Lines,
     problem::Problem,
     runs::Recorder,
@@ -39,305 +36,308 @@ use crate::{json::millis, near::PROBE};
 
 /// Maximum time between two lines: clients and proxies close idle connections.
 const KEEPALIVE: Duration = Duration::from_secs(15);
-/// After the connection of a client with a ticket, its word that the work has stopped may still come.
-const LAST_WORD: Duration = Duration::from_millis(500);
+/// How long to wait for a release after a client with a ticket has disconnected.
+const RELEASE_GRACE: Duration = Duration::from_millis(500);
 
-/// Seconds of `/proc/uptime`. What is read there is cut after two places, so this is, too: less is
-/// early.
+/// Seconds of `/proc/uptime`, rounded down to its two decimals.
 fn uptime(at: Moment) -> f64 {
     #[allow(clippy::cast_precision_loss)] // hundredths of seconds since the machine was started
     let hundredths = (at.as_nanos() / 10_000_000) as f64;
     hundredths / 100.0
 }
 
-/// Begins to contend. The answer begins when the quorum has said something.
+/// Starts a candidate. The response starts once the store has replied.
 pub(super) async fn contend(
     state: Arc<State>,
-    wanted: Application,
-    place: OwnedSemaphorePermit,
+    request: Application,
+    permit: OwnedSemaphorePermit,
 ) -> Result<Response<Body>, Problem> {
     // A single attempt under the holder's id, for example from a second thread, is simply not elected.
     // A client that fails over needs to know, because the duplicate may be its own earlier request.
-    let tries_once = wanted.wait.is_some_and(|wait| wait.is_zero());
+    let tries_once = request.wait.is_some_and(|wait| wait.is_zero());
     let refused = |problem: Problem| match problem.code {
-        "duplicate" if tries_once && !wanted.fails_over => not_elected(&wanted),
+        "duplicate" if tries_once && !request.fails_over => not_elected(&request),
         _ => problem,
     };
-    let key = (wanted.election.clone(), wanted.id.clone());
-    let shared = state.candidates.enter(&key, wanted.ticket).await.map_err(refused)?;
-    // Whatever happens from here on, the id is free again at the end.
-    let entry = Entry { state, key };
-    let elector = entry.state.elector(wanted.ttl, wanted.ticket);
+    let key = (request.election.clone(), request.id.clone());
+    let registration = state.candidates.enter(&key, request.ticket).await.map_err(refused)?;
+    // From here on, every exit path frees the id.
+    let id_guard = IdGuard { state, key };
+    let elector = id_guard.state.elector(request.ttl, request.ticket);
     let elector =
-        by_deadline(wanted.store_deadline, elector).await?.map_err(|error| failed(&error))?;
-    entry.state.leads.count_renewals(&elector);
+        by_deadline(request.store_deadline, elector).await?.map_err(|error| failed(&error))?;
+    id_guard.state.leads.count_renewals(&elector);
     let campaign = elector
-        .campaign(wanted.election.as_str(), wanted.id.as_str())
-        .value(wanted.value.as_str())
-        .priority(wanted.priority)
-        .rank(wanted.rank)
+        .campaign(request.election.as_str(), request.id.as_str())
+        .value(request.value.as_str())
+        .priority(request.priority)
+        .rank(request.rank)
         .start()
         .map_err(|error| failed(&error))?;
-    let begun = begin(campaign, &wanted, &shared, &elector).await;
-    // Who was dismissed has not heard whose turn it is.
-    let (campaign, first) =
-        begun.map_err(|why| entry.state.candidates.is_open().err().unwrap_or(refused(why)))?;
+    let first_line = begin(campaign, &request, &registration, &elector).await;
+    // A candidate that was dismissed at shutdown must retry elsewhere, and not skip its work.
+    let (campaign, first) = first_line
+        .map_err(|why| id_guard.state.candidates.is_open().err().unwrap_or(refused(why)))?;
     {
-        let mut known = shared.lock();
-        // Before the answer begins, the client has nothing to check.
-        known.checked = clock::moment();
-        known.wants_ticket = wanted.wants_ticket;
-        known.lead = first.as_ref().map(Leadership::lead);
+        let mut status = registration.lock();
+        // The client could not send a check before the response started.
+        status.last_check = clock::moment();
+        status.wants_ticket = request.wants_ticket;
+        status.lead = first.as_ref().map(Leadership::lead);
     }
     let (lines, response) = Lines::begin();
-    let contest = Contest { wanted, shared, lines, entry, _place: place };
-    tokio::spawn(contest.run(elector, campaign, first));
+    let task = CandidateTask { request, registration, lines, id_guard, _permit: permit };
+    tokio::spawn(task.run(elector, campaign, first));
     Ok(response)
 }
 
 /// Frees the id of a candidate.
-struct Entry {
+struct IdGuard {
     state: Arc<State>,
     key: (ElectionName, CandidateId),
 }
 
-impl Drop for Entry {
+impl Drop for IdGuard {
     fn drop(&mut self) {
         self.state.candidates.leave(&self.key);
     }
 }
 
 /// One candidate, from its first line to its last.
-struct Contest {
-    wanted: Application,
-    shared: Arc<Registration>,
+struct CandidateTask {
+    request: Application,
+    registration: Arc<Registration>,
     lines: Lines,
-    entry: Entry,
-    _place: OwnedSemaphorePermit,
+    id_guard: IdGuard,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// How a wait ended.
 enum Wakeup {
     Elected(Result<Leadership, Error>),
     Lost(&'static str),
-    HandOverAsked,
+    HandOverRequested,
     Renewal,
-    /// The client said that its work has stopped, or is dead and had said that this is enough.
+    /// The client said that its work has stopped, or died and its work ends with it.
     Stopped,
     /// The connection is gone.
-    Gone,
-    /// The client does not check any more.
-    Silent,
-    /// The client has come again with its ticket.
+    Disconnected,
+    /// The client has stopped sending checks.
+    ChecksStopped,
+    /// The client has reconnected with its ticket.
     Replaced,
     /// This port cannot get a waiting candidate elected, and another one may.
     NoQuorum,
 }
 
 /// What follows a tenure.
-enum Sequel {
+enum NextStep {
     Contend,
     Leave,
     /// The tenure is left to another port, or to the end of its lease.
     Abandon,
 }
 
-impl Contest {
+impl CandidateTask {
     async fn run(mut self, elector: Elector, mut campaign: Campaign, first: Option<Leadership>) {
-        let Application { election, id, ttl, hang, process, .. } = &self.wanted;
+        let Application { election, id, ttl, hang, process, .. } = &self.request;
         let ends = if process.is_some() { "process" } else { "lease" };
-        let mut begun = json!({ "event": "contends", "election": election, "id": id,
+        let mut first_line = json!({ "event": "contends", "election": election, "id": id,
             "ttl_ms": millis(ttl.get()), "hang_ms": hang.map(millis), "ends": ends,
             "position": campaign.position(), "boot": this_host().boot, "port": *PORT_ID });
-        if let Some(received) = self.wanted.grant_from
-            && let Some(promise) = self.shared.promise()
+        if let Some(received) = self.request.grant_from
+            && let Some(promise) = self.registration.promise()
         {
-            promise.add_to(&mut begun, received, self.entry.state.drift);
+            promise.add_to(&mut first_line, received, self.id_guard.state.drift);
         }
-        self.lines.say(&begun);
+        self.lines.send(&first_line);
         let mut next = first;
-        let sequel = loop {
+        let next_step = loop {
             let leadership = match next.take() {
                 Some(leadership) => leadership,
                 None => match self.wait(&mut campaign).await {
                     Wakeup::Elected(Ok(leadership)) => leadership,
                     Wakeup::Elected(Err(error)) => {
-                        self.lines.say(&json!({ "event": "refused", "why": error.to_string() }));
-                        break Sequel::Leave;
+                        self.lines.send(&json!({ "event": "refused", "why": error.to_string() }));
+                        break NextStep::Leave;
                     }
-                    _ => break Sequel::Leave,
+                    _ => break NextStep::Leave,
                 },
             };
             match self.lead(leadership, &elector).await {
-                Sequel::Contend if self.wanted.wait.is_none() => {}
-                sequel => break sequel,
+                NextStep::Contend if self.request.wait.is_none() => {}
+                next_step => break next_step,
             }
         };
-        // A client that was cut off and comes back is let in, as soon as the quorum knows of this.
-        self.shared.lock().stopped = true;
-        if !matches!(sequel, Sequel::Abandon) {
-            campaign.withdraw(FAREWELL).await;
-            self.lines.say(&json!({ "event": "left" }));
+        // A client that reconnects now waits for the withdrawal, instead of being a duplicate.
+        self.registration.lock().stopped = true;
+        if !matches!(next_step, NextStep::Abandon) {
+            campaign.withdraw(WITHDRAW_TIMEOUT).await;
+            self.lines.send(&json!({ "event": "left" }));
         }
-        drop((elector, self.entry));
-        let _ = tokio::time::timeout(FAREWELL, self.lines.finish()).await;
+        drop((elector, self.id_guard));
+        let _ = tokio::time::timeout(WITHDRAW_TIMEOUT, self.lines.finish()).await;
     }
 
     async fn wait(&mut self, campaign: &mut Campaign) -> Wakeup {
         let mut keepalive = tokio::time::interval(KEEPALIVE);
         keepalive.tick().await;
-        let Self { wanted, shared, lines, entry, .. } = self;
-        let mut no_quorum = pin!(quorum_lost(&entry.state, wanted));
+        let Self { request, registration, lines, id_guard, .. } = self;
+        let mut no_quorum = pin!(quorum_lost(&id_guard.state, request));
         loop {
             tokio::select! {
                 elected = campaign.elected() => return Wakeup::Elected(elected),
-                ended = ended(wanted, shared, lines) => return ended,
-                () = &mut no_quorum, if wanted.fails_over => return Wakeup::NoQuorum,
+                client_ended = client_ended(request, registration, lines) => return client_ended,
+                () = &mut no_quorum, if request.fails_over => return Wakeup::NoQuorum,
                 _ = keepalive.tick() => {}
             }
-            lines.say(&json!({ "event": "waits", "position": campaign.position() }));
+            lines.send(&json!({ "event": "waits", "position": campaign.position() }));
         }
     }
 
     /// One tenure.
-    async fn lead(&mut self, leadership: Leadership, elector: &Elector) -> Sequel {
-        let recorder = Recorder::start(leadership.lead(), &self.wanted);
+    async fn lead(&mut self, leadership: Leadership, elector: &Elector) -> NextStep {
+        let recorder = Recorder::start(leadership.lead(), &self.request);
         let token = leadership.token();
-        self.shared.lock().lead = Some(leadership.lead());
-        let mut renewals = tokio::time::interval(self.wanted.ttl.renew_interval().min(KEEPALIVE));
+        self.registration.lock().lead = Some(leadership.lead());
+        let mut renewals = tokio::time::interval(self.request.ttl.renew_interval().min(KEEPALIVE));
         renewals.tick().await;
-        self.tell("elected", token);
-        let mut asked = false;
+        self.send_lease_event("elected", token);
+        let mut hand_over_sent = false;
         let ending = loop {
-            let happened = {
-                let Self { wanted, shared, lines, .. } = self;
+            let event = {
+                let Self { request, registration, lines, .. } = self;
                 tokio::select! {
                     lost = leadership.lost() => Wakeup::Lost(lost.loss.as_str()),
-                    () = leadership.handover_asked(), if !asked => Wakeup::HandOverAsked,
-                    ended = ended(wanted, shared, lines) => ended,
+                    () = leadership.handover_asked(), if !hand_over_sent => Wakeup::HandOverRequested,
+                    client_ended = client_ended(request, registration, lines) => client_ended,
                     _ = renewals.tick() => Wakeup::Renewal,
                 }
             };
-            match happened {
-                Wakeup::Renewal | Wakeup::Elected(_) => self.tell("renewed", token),
-                Wakeup::HandOverAsked => {
-                    asked = true;
+            match event {
+                Wakeup::Renewal | Wakeup::Elected(_) => self.send_lease_event("renewed", token),
+                Wakeup::HandOverRequested => {
+                    hand_over_sent = true;
                     let next = format!("stop the work, then DELETE this path with ?token={token}");
-                    self.lines.say(&json!({ "event": "hand_over", "token": token, "next": next }));
+                    self.lines.send(&json!({ "event": "hand_over", "token": token, "next": next }));
                 }
                 ending => break ending,
             }
         };
         if let Wakeup::Lost(why) = ending {
-            self.lines.say(&json!({ "event": "lost", "token": token, "reason": why }));
+            self.lines.send(&json!({ "event": "lost", "token": token, "reason": why }));
         }
-        let sequel = self.await_stop(&ending).await;
-        if !matches!(sequel, Sequel::Abandon) {
-            let result = self.shared.lock().result.take();
+        let next_step = self.await_stop(&ending).await;
+        if !matches!(next_step, NextStep::Abandon) {
+            let result = self.registration.lock().result.take();
             recorder.finish(result, elector).await;
             leadership.resign();
         }
-        sequel
+        next_step
     }
 
     /// Waits until the work has certainly stopped, or the tenure must be left to another port.
-    async fn await_stop(&self, ending: &Wakeup) -> Sequel {
+    async fn await_stop(&self, ending: &Wakeup) -> NextStep {
         let is_lost = matches!(ending, Wakeup::Lost(_));
-        let (told, has_ticket) = {
-            let mut known = self.shared.lock();
+        let (promised_until, has_ticket) = {
+            let mut status = self.registration.lock();
             // From here on no check promises time or gives a ticket.
-            known.over = true;
-            (known.told, known.ticket.is_some())
+            status.closing = true;
+            (status.promised_until, status.ticket.is_some())
         };
         let until = match ending {
-            Wakeup::Silent | Wakeup::Replaced if has_ticket => Moment::default(),
+            Wakeup::ChecksStopped | Wakeup::Replaced if has_ticket => Moment::default(),
             // The successor of a process that was killed elsewhere would wait for each renewal.
-            Wakeup::Gone if has_ticket && self.wanted.process.is_none() => {
-                told.min(clock::moment() + LAST_WORD)
+            Wakeup::Disconnected if has_ticket && self.request.process.is_none() => {
+                promised_until.min(clock::moment() + RELEASE_GRACE)
             }
             // An evicted leader, too, may believe in its lease to its end.
-            _ => told,
+            _ => promised_until,
         };
-        let has_stopped = matches!(ending, Wakeup::Stopped) || self.outwait(until).await;
-        let mut known = self.shared.lock();
-        if has_ticket && !has_stopped && !known.stopped {
-            let Application { election, id, .. } = &self.wanted;
+        let has_stopped = matches!(ending, Wakeup::Stopped) || self.wait_for_stop(until).await;
+        let mut status = self.registration.lock();
+        if has_ticket && !has_stopped && !status.stopped {
+            let Application { election, id, .. } = &self.request;
             tracing::info!(%election, %id, "a leader has left this port: it goes on at another, or its lease ends");
-            return Sequel::Abandon;
+            return NextStep::Abandon;
         }
-        known.lead = None;
-        known.ticket = None;
-        known.over = false;
-        if is_lost && !has_stopped && !known.stopped { Sequel::Contend } else { Sequel::Leave }
+        status.lead = None;
+        status.ticket = None;
+        status.closing = false;
+        if is_lost && !has_stopped && !status.stopped { NextStep::Contend } else { NextStep::Leave }
     }
 
-    /// A client that checks its lease is told its end only when it asks: then a silent one has no
-    /// reason to believe in it for longer.
-    fn tell(&mut self, word: &str, token: Token) {
-        if self.wanted.hang.is_some() {
-            self.lines.say(&json!({ "event": word, "token": token }));
-        } else if let Some(promise) = self.shared.promise() {
+    /// A client that sends checks gets deadlines only from those, so one that stops checking gets no
+    /// more time.
+    fn send_lease_event(&mut self, event: &str, token: Token) {
+        if self.request.hang.is_some() {
+            self.lines.send(&json!({ "event": event, "token": token }));
+        } else if let Some(promise) = self.registration.promise() {
             let (token, until) = (promise.token, uptime(promise.until));
-            self.lines.say(&json!({ "event": word, "token": token, "until_uptime": until }));
+            self.lines.send(&json!({ "event": event, "token": token, "until_uptime": until }));
         }
     }
 
-    /// Waits until this moment. True when the work has stopped before: the client says so, or is dead.
-    async fn outwait(&self, until: Moment) -> bool {
-        let over = async {
+    /// Waits until the deadline. Returns true if the client releases or dies before it.
+    async fn wait_for_stop(&self, until: Moment) -> bool {
+        let expired = async {
             loop {
                 let left = until.since(clock::moment());
                 if left.is_zero() {
                     return;
                 }
-                // The clock of deadlines goes on while the machine sleeps, the runtime's does not.
+                // Loop, because the runtime's clock stops during a suspend and the deadline's does not.
                 tokio::time::sleep(left).await;
             }
         };
         tokio::select! {
             biased;
-            () = self.shared.stopped(self.wanted.process.as_ref()) => true,
-            () = self.shared.replace.notified() => false,
-            () = over => false,
+            () = self.registration.stopped(self.request.process.as_ref()) => true,
+            () = self.registration.replace.notified() => false,
+            () = expired => false,
         }
     }
 }
 
 /// Returns when this port has had no view of the election at two polls, a lease apart.
-async fn quorum_lost(state: &State, wanted: &Application) {
+async fn quorum_lost(state: &State, request: &Application) {
     let mut failures = 0;
     while failures < 2 {
-        tokio::time::sleep(wanted.ttl.get()).await;
-        let sighting = tokio::time::timeout(PROBE, state.way.view(&wanted.election)).await;
+        tokio::time::sleep(request.ttl.get()).await;
+        let sighting = tokio::time::timeout(PROBE, state.way.view(&request.election)).await;
         let has_view = matches!(sighting, Ok(Ok(sighting)) if sighting.view != View::Unknown);
         failures = if has_view { 0 } else { failures + 1 };
     }
 }
 
-/// Ends when nobody is at the other end any more.
-async fn ended(wanted: &Application, shared: &Registration, lines: &mut Lines) -> Wakeup {
+/// Returns when the client has released, died, disconnected, reconnected or stopped checking.
+async fn client_ended(
+    request: &Application,
+    registration: &Registration,
+    lines: &mut Lines,
+) -> Wakeup {
     let silent = async {
-        let Some(hang) = wanted.hang else { return std::future::pending().await };
-        // The lease of a client with a ticket has yet to run out afterwards. If the client is only
-        // slow, it comes again and has lost nothing.
-        let early = hang.saturating_sub(wanted.ttl.get()).max(wanted.ttl.get() / 2);
+        let Some(hang) = request.hang else { return std::future::pending().await };
+        // With a ticket, the lease still has to expire after this. A client that is only slow
+        // resumes and loses nothing.
+        let limit_with_ticket = hang.saturating_sub(request.ttl.get()).max(request.ttl.get() / 2);
         loop {
-            let (checked, ticket) = {
-                let known = shared.lock();
-                (known.checked, known.ticket)
+            let (last_check, ticket) = {
+                let status = registration.lock();
+                (status.last_check, status.ticket)
             };
-            let quiet = clock::moment().since(checked);
-            let limit = if ticket.is_some() { early } else { hang };
-            let Some(left) = limit.checked_sub(quiet) else { return };
-            tokio::time::sleep(left.min(early).max(LOOK)).await;
+            let idle = clock::moment().since(last_check);
+            let limit = if ticket.is_some() { limit_with_ticket } else { hang };
+            let Some(left) = limit.checked_sub(idle) else { return };
+            tokio::time::sleep(left.min(limit_with_ticket).max(POLL_INTERVAL)).await;
         }
     };
     tokio::select! {
         biased;
-        () = shared.stopped(wanted.process.as_ref()) => Wakeup::Stopped,
-        () = shared.replace.notified() => Wakeup::Replaced,
-        () = lines.gone() => Wakeup::Gone,
-        () = silent => Wakeup::Silent,
+        () = registration.stopped(request.process.as_ref()) => Wakeup::Stopped,
+        () = registration.replace.notified() => Wakeup::Replaced,
+        () = lines.disconnected() => Wakeup::Disconnected,
+        () = silent => Wakeup::ChecksStopped,
     }
 }
 
@@ -346,7 +346,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_uptime_told_is_never_later_than_the_deadline() {
+    fn uptime_is_rounded_down() {
         assert!((uptime(Moment::from_nanos(12_349_999_999)) - 12.34).abs() < 1e-9);
     }
 }

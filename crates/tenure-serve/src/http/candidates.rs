@@ -1,5 +1,4 @@
-//! The candidates of this port, as other requests find them: to check a lease, or to say that the
-//! work has stopped.
+//! The registry of this port's candidates, through which checks and releases find them.
 
 use std::{
     collections::BTreeMap,
@@ -28,11 +27,11 @@ use tokio::sync::Notify;
 use super::{asked::Target, body::Body, leads::OwnTenure, problem::Problem, process::Process};
 use crate::json::millis;
 
-/// Pause between two looks whether the quorum has spoken, or an id is free.
-pub(super) const LOOK: Duration = Duration::from_millis(10);
+/// How often to poll for the store's first response, or for a free id.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Longest wait for the quorum to hear that a candidate has left.
-pub(super) const FAREWELL: Duration = Duration::from_secs(1);
+/// How long to wait for the store to confirm a withdrawal.
+pub(super) const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The most common duplicate is the candidate's own registration from before a crash of its port.
 pub(super) const DUPLICATE_ADVICE: &str = "if this candidate lost its connection or its port \
@@ -59,25 +58,25 @@ pub(super) fn misdirected(target: &Target) -> Option<Response<Body>> {
     Some(response)
 }
 
-/// What both the connection and other requests know of a candidate.
+/// The state that a candidate's connection shares with other requests.
 #[derive(Debug, Default)]
 pub(super) struct Registration {
-    known: Mutex<Standing>,
+    status: Mutex<CandidateState>,
     /// The client said that its work has stopped.
     stop: Notify,
-    /// The client has come again with the ticket of this tenure.
+    /// The client has reconnected with the ticket of this tenure.
     pub(super) replace: Notify,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Standing {
+pub(super) struct CandidateState {
     pub(super) lead: Option<Lead>,
-    /// Until when the client may believe, at the latest.
-    pub(super) told: Moment,
-    /// When the client last gave a sign of life.
-    pub(super) checked: Moment,
-    /// The connection is gone: nothing is told any more, and nobody is known to lead.
-    pub(super) over: bool,
+    /// The latest deadline that the client was given.
+    pub(super) promised_until: Moment,
+    /// When the client last sent a check.
+    pub(super) last_check: Moment,
+    /// The tenure is ending at this port: checks grant no more time.
+    pub(super) closing: bool,
     /// The work under any tenure has stopped.
     pub(super) stopped: bool,
     /// Checks give the client a ticket.
@@ -88,7 +87,7 @@ pub(super) struct Standing {
     pub(super) result: Option<RunResult>,
 }
 
-/// What a client may believe.
+/// A deadline that is given to a client.
 #[derive(Debug)]
 pub(super) struct Promise {
     pub(super) token: Token,
@@ -104,7 +103,7 @@ impl Promise {
     /// after that request arrived.
     pub(super) fn add_to(&self, response: &mut Value, from: Moment, drift: Drift) {
         response["token"] = json!(self.token);
-        response["valid_ms"] = json!(millis(by_another_clock(self.until.since(from), drift)));
+        response["valid_ms"] = json!(millis(adjust_for_drift(self.until.since(from), drift)));
         if let Some(ticket) = self.ticket {
             response["resume"] = json!(ticket.to_string());
         }
@@ -120,11 +119,11 @@ pub(super) struct Candidates {
 }
 
 impl Registration {
-    pub(super) fn lock(&self) -> MutexGuard<'_, Standing> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn lock(&self) -> MutexGuard<'_, CandidateState> {
+        self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Ends when the client says that its work has stopped, or the process dies with which that ends.
+    /// Returns when the client releases, or when the process that does its work dies.
     pub(super) async fn stopped(&self, process: Option<&Process>) {
         match process {
             Some(process) => tokio::select! {
@@ -135,20 +134,20 @@ impl Registration {
         }
     }
 
-    /// The tenure that lasts, and until when; from now on the client may believe that.
+    /// The current tenure and its deadline, which is recorded as promised to the client.
     pub(super) fn promise(&self) -> Option<Promise> {
-        let mut known = self.lock();
-        if known.over || known.stopped {
+        let mut status = self.lock();
+        if status.closing || status.stopped {
             return None;
         }
-        let lead = known.lead.as_ref()?;
+        let lead = status.lead.as_ref()?;
         let now = clock::moment();
         let (token, remaining, ttl) = (lead.check().ok()?, lead.remaining()?, lead.ttl());
-        if known.wants_ticket {
-            known.ticket = Some(lead.ticket()?);
+        if status.wants_ticket {
+            status.ticket = Some(lead.ticket()?);
         }
-        known.told = known.told.max(now + remaining);
-        Some(Promise { token, until: now + remaining, ttl, ticket: known.ticket })
+        status.promised_until = status.promised_until.max(now + remaining);
+        Some(Promise { token, until: now + remaining, ttl, ticket: status.ticket })
     }
 }
 
@@ -174,24 +173,23 @@ impl Candidates {
         })
     }
 
-    /// Takes an id. Whoever has no work any more is about to leave: the quorum is being told, and its
-    /// client may contend again meanwhile.
+    /// Reserves an id. If its holder is being withdrawn, waits for that.
     pub(super) async fn enter(
         &self,
         key: &(ElectionName, CandidateId),
         ticket: Option<Ticket>,
     ) -> Result<Arc<Registration>, Problem> {
-        let deadline = tokio::time::Instant::now() + 2 * FAREWELL;
+        let deadline = tokio::time::Instant::now() + 2 * WITHDRAW_TIMEOUT;
         // A client that reconnects may arrive before this port has seen its old connection close.
-        let grace = tokio::time::Instant::now() + 2 * LOOK;
+        let grace = tokio::time::Instant::now() + 2 * POLL_INTERVAL;
         loop {
             self.is_open()?;
             match self.try_enter(key, ticket) {
-                Ok(shared) => return Ok(shared),
+                Ok(registration) => return Ok(registration),
                 Err(is_leaving)
                     if tokio::time::Instant::now() < if is_leaving { deadline } else { grace } =>
                 {
-                    tokio::time::sleep(LOOK).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
                 Err(_) => break,
             }
@@ -205,7 +203,7 @@ impl Candidates {
         ))
     }
 
-    /// The error says whether whoever has the id is about to leave.
+    /// The error says whether the id's holder is about to leave.
     fn try_enter(
         &self,
         key: &(ElectionName, CandidateId),
@@ -213,17 +211,17 @@ impl Candidates {
     ) -> Result<Arc<Registration>, bool> {
         let mut all = self.lock();
         if let Some(other) = all.get(key) {
-            let known = other.lock();
-            let is_the_same = ticket.is_some() && known.ticket == ticket;
-            if is_the_same {
+            let status = other.lock();
+            let is_resume = ticket.is_some() && status.ticket == ticket;
+            if is_resume {
                 other.replace.notify_one();
             }
-            return Err(known.stopped || is_the_same);
+            return Err(status.stopped || is_resume);
         }
-        let shared = Arc::new(Registration::default());
-        shared.lock().ticket = ticket;
-        all.insert(key.clone(), Arc::clone(&shared));
-        Ok(shared)
+        let registration = Arc::new(Registration::default());
+        registration.lock().ticket = ticket;
+        all.insert(key.clone(), Arc::clone(&registration));
+        Ok(registration)
     }
 
     /// The error sends a client to another port.
@@ -234,19 +232,19 @@ impl Candidates {
         }
     }
 
-    /// Lets all go that have no tenure, and waits until their store knows.
+    /// Withdraws all waiting candidates, and waits for the store to confirm.
     pub(super) async fn dismiss(&self) {
         self.is_closed.store(true, Ordering::SeqCst);
-        let dismiss = |shared: &&Arc<Registration>| {
-            let mut known = shared.lock();
-            if known.lead.is_none() && known.ticket.is_none() {
-                known.stopped = true;
-                shared.stop.notify_one();
+        let dismiss = |registration: &&Arc<Registration>| {
+            let mut status = registration.lock();
+            if status.lead.is_none() && status.ticket.is_none() {
+                status.stopped = true;
+                registration.stop.notify_one();
             }
-            known.stopped
+            status.stopped
         };
         while self.lock().values().filter(dismiss).count() > 0 {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -260,27 +258,27 @@ impl Candidates {
         self.lock().keys().map(|(election, id)| (election.clone(), id.to_string())).collect()
     }
 
-    /// What candidates whose client is there lead now.
+    /// The tenures of connected clients.
     pub(super) fn held(&self) -> Vec<OwnTenure> {
         let all = self.lock();
-        let held = all.iter().filter_map(|((_, id), shared)| {
-            let known = shared.lock();
-            let lead = known.lead.as_ref().filter(|_| !known.over && !known.stopped)?;
+        let held = all.iter().filter_map(|((_, id), registration)| {
+            let status = registration.lock();
+            let lead = status.lead.as_ref().filter(|_| !status.closing && !status.stopped)?;
             OwnTenure::of(id.as_str(), lead)
         });
         held.collect()
     }
 
-    /// For how long a candidate may act, counted from the sending of the question.
+    /// How long a candidate may act, counted from when it sent the request.
     pub(super) fn check(
         &self,
         election: &ElectionName,
         id: &CandidateId,
         drift: Drift,
     ) -> Result<Value, Problem> {
-        let shared = self.find(election, id)?;
-        shared.lock().checked = clock::moment();
-        let Some(promise) = shared.promise() else {
+        let registration = self.find(election, id)?;
+        registration.lock().last_check = clock::moment();
+        let Some(promise) = registration.promise() else {
             return Ok(json!({ "leads": false, "token": null, "valid_ms": 0 }));
         };
         let mut response = json!({ "leads": true, "ttl_ms": millis(promise.ttl) });
@@ -296,10 +294,10 @@ impl Candidates {
         token: Option<Token>,
         result: Option<RunResult>,
     ) -> Result<Value, Problem> {
-        let shared = self.find(election, id)?;
-        let mut known = shared.lock();
+        let registration = self.find(election, id)?;
+        let mut status = registration.lock();
         // A tenure that is being resumed has no handle yet.
-        let held = known.lead.as_ref().map(Lead::token).or(known.ticket.map(|it| it.token));
+        let held = status.lead.as_ref().map(Lead::token).or(status.ticket.map(|it| it.token));
         if held != token {
             let held = held.map_or_else(|| String::from("none"), |held| held.to_string());
             return Err(Problem::new(
@@ -310,16 +308,16 @@ impl Candidates {
                 "stop the work of that tenure, then say so with its token: ?token=N",
             ));
         }
-        known.stopped = true;
-        known.result = result;
-        drop(known);
-        shared.stop.notify_one();
+        status.stopped = true;
+        status.result = result;
+        drop(status);
+        registration.stop.notify_one();
         Ok(json!({ "election": election, "id": id, "left": true }))
     }
 }
 
-/// What another clock may count when this one counts so long.
-fn by_another_clock(length: Duration, drift: Drift) -> Duration {
+/// Shortens a duration so that it is safe on a clock with another rate.
+fn adjust_for_drift(length: Duration, drift: Drift) -> Duration {
     let Ok(length) = Ttl::new(length.min(Ttl::MAX.get())) else { return Duration::ZERO };
     let begin = Moment::default();
     holder_deadline(begin, length, drift.of_both_sides()).since(begin)
@@ -330,20 +328,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_clock_is_never_told_more_than_is_left() {
+    fn drift_adjustment_never_lengthens_a_lease() {
         let drift = Drift::default();
-        assert_eq!(by_another_clock(Duration::from_millis(9), drift), Duration::ZERO);
-        let told = by_another_clock(Duration::from_secs(1), drift);
+        assert_eq!(adjust_for_drift(Duration::from_millis(9), drift), Duration::ZERO);
+        let promised_until = adjust_for_drift(Duration::from_secs(1), drift);
         // One clock runs 1 % too fast, the other 1 % too slow.
-        assert!(told.as_secs_f64() * 1.01 / 0.99 <= 1.0, "{told:?}");
-        assert!(told > Duration::from_millis(970), "{told:?}");
+        assert!(promised_until.as_secs_f64() * 1.01 / 0.99 <= 1.0, "{promised_until:?}");
+        assert!(promised_until > Duration::from_millis(970), "{promised_until:?}");
     }
 
     #[tokio::test]
-    async fn an_id_is_waited_for_only_when_it_is_about_to_be_free() {
+    async fn enter_waits_for_an_id_that_is_being_released() {
         let candidates = Candidates::default();
         let key = (ElectionName::new("jobs").unwrap(), CandidateId::new("a").unwrap());
-        let former = candidates.enter(&key, None).await.unwrap();
+        let previous = candidates.enter(&key, None).await.unwrap();
         assert_eq!(candidates.enter(&key, None).await.unwrap_err().code, "duplicate");
         candidates.stop(&key.0, &key.1, None, None).unwrap();
         let leaves = async {
@@ -351,6 +349,6 @@ mod tests {
             candidates.leave(&key);
         };
         let (next, ()) = tokio::join!(candidates.enter(&key, None), leaves);
-        assert!(!Arc::ptr_eq(&next.unwrap(), &former));
+        assert!(!Arc::ptr_eq(&next.unwrap(), &previous));
     }
 }

@@ -1,4 +1,4 @@
-//! An answer that is one JSON object a line, for as long as its connection lives.
+//! A streaming response with one JSON object per line.
 
 use hyper::{Response, body::Bytes};
 use serde_json::Value;
@@ -6,54 +6,53 @@ use tokio::sync::mpsc;
 
 use super::body::{Body, streamed};
 
-/// The content type of such an answer.
-const LINES: &str = "application/x-ndjson";
-/// Lines that wait for a reader who does not read; with more it counts as gone.
-const UNREAD: usize = 64;
+const CONTENT_TYPE: &str = "application/x-ndjson";
+/// A client with more unread lines counts as disconnected.
+const MAX_UNREAD_LINES: usize = 64;
 
-/// Lines to a reader who may be slow, or gone.
+/// Buffers lines for a client that may be slow or disconnected.
 pub(super) struct Lines {
     sender: mpsc::Sender<Bytes>,
-    waiting: Vec<u8>,
+    buffer: Vec<u8>,
     overrun: bool,
 }
 
 impl Lines {
-    /// The lines, and the answer that carries them.
+    /// Returns the writer and the response that it feeds.
     pub(super) fn begin() -> (Self, Response<Body>) {
-        let (sender, response) = streamed(LINES);
-        (Self { sender, waiting: Vec::new(), overrun: false }, response)
+        let (sender, response) = streamed(CONTENT_TYPE);
+        (Self { sender, buffer: Vec::new(), overrun: false }, response)
     }
 
-    pub(super) fn say(&mut self, line: &Value) {
-        self.waiting.extend_from_slice(format!("{line}\n").as_bytes());
-        self.overrun |= self.waiting.len() > UNREAD * 256;
+    pub(super) fn send(&mut self, line: &Value) {
+        self.buffer.extend_from_slice(format!("{line}\n").as_bytes());
+        self.overrun |= self.buffer.len() > MAX_UNREAD_LINES * 256;
         self.flush();
     }
 
     fn flush(&mut self) {
-        if let Ok(place) = self.sender.try_reserve() {
-            place.send(std::mem::take(&mut self.waiting).into());
+        if let Ok(permit) = self.sender.try_reserve() {
+            permit.send(std::mem::take(&mut self.buffer).into());
         }
     }
 
-    /// Sends what waits. Ends when nobody reads any more. Cancel safe.
-    pub(super) async fn gone(&mut self) {
+    /// Flushes the buffer, and returns when the client has disconnected. Cancel safe.
+    pub(super) async fn disconnected(&mut self) {
         while !self.overrun {
-            if self.waiting.is_empty() {
+            if self.buffer.is_empty() {
                 return self.sender.closed().await;
             }
             match self.sender.reserve().await {
-                Ok(place) => place.send(std::mem::take(&mut self.waiting).into()),
+                Ok(permit) => permit.send(std::mem::take(&mut self.buffer).into()),
                 Err(_) => return,
             }
         }
     }
 
-    /// Sends what waits to a reader who is there.
+    /// Flushes the buffer, if the client is still connected.
     pub(super) async fn finish(mut self) {
-        if !self.waiting.is_empty() {
-            let _ = self.sender.send(std::mem::take(&mut self.waiting).into()).await;
+        if !self.buffer.is_empty() {
+            let _ = self.sender.send(std::mem::take(&mut self.buffer).into()).await;
         }
     }
 }
