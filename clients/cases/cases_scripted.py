@@ -209,3 +209,16 @@ def lost_slot_taken(fixture: Fixture) -> None:
 @case(16, "not_elected after a lost response is an error")
 def lost_slot_held(fixture: Fixture) -> None:
     lost_slot(fixture, "not_elected")
+
+
+@case(16, "a tenure whose checks all fail is given up, although resumes succeed")
+def no_lease_without_a_worker(fixture: Fixture) -> None:
+    """Each resume renews the lease, so resuming forever would keep every other candidate out."""
+    port = Scripted(fixture, SHORT)
+    port.on_check = lambda r: r.grant(0.9 * SHORT, resume="key")
+    a = fixture.worker("a", port.url, ttl=SHORT)
+    a.wait_for("work")
+    port.on_check = lambda r: r.send_problem(404, "no_candidate")
+    until("a resumes", lambda: "resume" in port.queries("PUT")[-1])
+    until("a drops its key", lambda: any("resume" not in q for q in port.queries("PUT")[1:]))
+    expect(a.errors(), "a did not log why")
