@@ -43,6 +43,9 @@ pub(super) async fn begin(
                 elected.map_err(|_| not_elected(request))?.map_err(|error| failed(&error))?
             }
         };
+        if request.slot.is_some() && !registration.start_taking_slot() {
+            return Err(not_elected(request));
+        }
         for slot in request.slot_since.iter().chain(&request.slot) {
             take_slot(&leadership, slot, request).await?;
         }

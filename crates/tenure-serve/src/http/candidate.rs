@@ -74,15 +74,20 @@ pub(super) async fn contend(
         .rank(request.rank)
         .start()
         .map_err(|error| failed(&error))?;
-    let first_line = begin(campaign, &request, &registration, &elector).await;
-    // A candidate that was dismissed at shutdown must retry elsewhere, and not skip its work.
-    let (campaign, first) = first_line
-        .map_err(|why| id_guard.state.candidates.is_open().err().unwrap_or(refused(why)))?;
+    let started = begin(campaign, &request, &registration, &elector).await;
+    let (campaign, first) =
+        started.map_err(|problem| match id_guard.state.candidates.is_open() {
+            // A candidate that was dismissed at shutdown must retry elsewhere, and not skip its work.
+            // But that 503 also promises that no slot was taken.
+            Err(stopping) if !registration.lock().is_taking_slot => stopping,
+            _ => refused(problem),
+        })?;
     {
         let mut status = registration.lock();
         // The client could not send a check before the response started.
         status.last_check = clock::moment();
         status.wants_ticket = request.wants_ticket;
+        status.is_taking_slot = false;
         status.lead = first.as_ref().map(Leadership::lead);
     }
     let (lines, response) = Lines::begin();
@@ -187,7 +192,7 @@ impl CandidateTask {
         loop {
             tokio::select! {
                 elected = campaign.elected() => return Wakeup::Elected(elected),
-                client_ended = client_ended(request, registration, lines) => return client_ended,
+                wakeup = client_ended(request, registration, lines) => return wakeup,
                 () = &mut no_quorum, if request.fails_over => return Wakeup::NoQuorum,
                 _ = keepalive.tick() => {}
             }
@@ -210,7 +215,7 @@ impl CandidateTask {
                 tokio::select! {
                     lost = leadership.lost() => Wakeup::Lost(lost.loss.as_str()),
                     () = leadership.handover_asked(), if !hand_over_sent => Wakeup::HandOverRequested,
-                    client_ended = client_ended(request, registration, lines) => client_ended,
+                    wakeup = client_ended(request, registration, lines) => wakeup,
                     _ = renewals.tick() => Wakeup::Renewal,
                 }
             };

@@ -79,6 +79,8 @@ pub(super) struct CandidateState {
     pub(super) closing: bool,
     /// The work under any tenure has stopped.
     pub(super) stopped: bool,
+    /// The slot is being recorded. A shutdown waits for that, so that the work can still start.
+    pub(super) is_taking_slot: bool,
     /// Checks give the client a ticket.
     pub(super) wants_ticket: bool,
     /// The ticket that the client may have.
@@ -132,6 +134,13 @@ impl Registration {
             },
             None => self.stop.notified().await,
         }
+    }
+
+    /// Returns false if the candidate has been released or dismissed, and must not take its slot.
+    pub(super) fn start_taking_slot(&self) -> bool {
+        let mut status = self.lock();
+        status.is_taking_slot = !status.stopped;
+        status.is_taking_slot
     }
 
     /// The current tenure and its deadline, which is recorded as promised to the client.
@@ -237,11 +246,11 @@ impl Candidates {
         self.is_closed.store(true, Ordering::SeqCst);
         let dismiss = |registration: &&Arc<Registration>| {
             let mut status = registration.lock();
-            if status.lead.is_none() && status.ticket.is_none() {
+            if status.lead.is_none() && status.ticket.is_none() && !status.is_taking_slot {
                 status.stopped = true;
                 registration.stop.notify_one();
             }
-            status.stopped
+            status.stopped || status.is_taking_slot
         };
         while self.lock().values().filter(dismiss).count() > 0 {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -335,6 +344,18 @@ mod tests {
         // One clock runs 1 % too fast, the other 1 % too slow.
         assert!(promised_until.as_secs_f64() * 1.01 / 0.99 <= 1.0, "{promised_until:?}");
         assert!(promised_until > Duration::from_millis(970), "{promised_until:?}");
+    }
+
+    #[tokio::test]
+    async fn shutdown_waits_for_a_slot_that_is_being_taken_and_allows_no_new_one() {
+        let candidates = Candidates::default();
+        let key = |id| (ElectionName::new("jobs").unwrap(), CandidateId::new(id).unwrap());
+        let taking = candidates.enter(&key("a"), None).await.unwrap();
+        let waiting = candidates.enter(&key("b"), None).await.unwrap();
+        assert!(taking.start_taking_slot());
+        assert!(tokio::time::timeout(Duration::ZERO, candidates.dismiss()).await.is_err());
+        assert!(!taking.lock().stopped);
+        assert!(!waiting.start_taking_slot());
     }
 
     #[tokio::test]
