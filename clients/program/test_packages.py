@@ -18,10 +18,10 @@ PROGRAM = os.environ["TENURE_PROGRAM"]
 
 
 def run(*command: object, cwd: Path = HERE, path: object = None, code: int = 0) -> str:
-    variables = {name: it for name, it in os.environ.items() if not name.startswith("TENURE_")}
-    variables["PATH"] = str(path or os.environ["PATH"])
-    words = [str(word) for word in command]
-    done = subprocess.run(words, cwd=cwd, env=variables, capture_output=True, text=True)
+    env = {name: value for name, value in os.environ.items() if not name.startswith("TENURE_")}
+    env["PATH"] = str(path or os.environ["PATH"])
+    args = [str(arg) for arg in command]
+    done = subprocess.run(args, cwd=cwd, env=env, capture_output=True, text=True)
     assert done.returncode == code, done.stdout + done.stderr
     return done.stdout + done.stderr
 
@@ -80,7 +80,7 @@ def test_npm_gives_the_path_and_a_command_that_is_the_program(dist: Path, tmp_pa
             node.kill()
 
 
-def test_npm_says_which_package_is_missing(dist: Path, tmp_path: Path) -> None:
+def test_npm_names_the_missing_package(dist: Path, tmp_path: Path) -> None:
     npm_install(tmp_path, *dist.glob("tenure-node-[0-9]*.tgz"))
     assert "--omit=optional" in run("node_modules/.bin/tenure", cwd=tmp_path, code=127)
 
@@ -105,7 +105,7 @@ def test_a_static_program_is_for_every_linux(tmp_path: Path, how: str) -> None:
     assert f"-manylinux_2_17_{machine}.musllinux_1_1_{machine}.whl" in made
 
 
-def test_what_would_not_run_is_refused(tmp_path: Path) -> None:
+def test_unportable_programs_are_rejected(tmp_path: Path) -> None:
     shutil.move(compiled(tmp_path, "void own() {}", "-shared"), tmp_path / "libown.so")
     program = compiled(tmp_path, "void own(); int main() { own(); }", "-L.", "-lown")
     assert "needs libown.so" in build(tmp_path, program, code=1)

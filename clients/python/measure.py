@@ -4,7 +4,7 @@
     TENURE_PROGRAM=FILE python measure.py [tenure] [kazoo] [etcd3gw]
 
 Each candidate is a process, forked from one that has loaded the library, as web servers do it. Its
-memory is its share (PSS); a thousand need up to 8 GB. The server's is what no file backs. All have
+memory is its share (PSS); a thousand need up to 8 GB. The server's is anonymous memory. All have
 leases of 5 s at one server on the loopback.
 
 The exit code is 1 if Tenure lost a leadership, or an election had no leader.
@@ -135,7 +135,8 @@ def fork(work: Callable[[], None]) -> int:
 
 def measure(name: str, options: argparse.Namespace, address: str, server: int) -> bool:
     module, contend = LIBRARIES[name]
-    library, count = importlib.import_module(module), options.candidates
+    library = importlib.import_module(module)
+    count = options.candidates
     notes = mmap.mmap(-1, 2 * count)
 
     def candidate(number: int) -> Callable[[], None]:
@@ -144,7 +145,8 @@ def measure(name: str, options: argparse.Namespace, address: str, server: int) -
 
         return lambda: contend(library, address, f"e{number % options.elections}", note)
 
-    empty, pids = megabytes("Anonymous", [server]), []
+    empty = megabytes("Anonymous", [server])
+    pids = []
     try:
         for number in range(count):
             pids.append(fork(candidate(number)))
@@ -190,13 +192,14 @@ def main() -> int:
     if not 0 < options.elections <= options.candidates:
         parser.error("each election needs a candidate")
     if len(options.libraries) > 1:  # Each in an interpreter that has loaded no other.
-        own = [f"--{name}={it}" for name, it in vars(options).items() if name != "libraries"]
+        own = [f"--{name}={value}" for name, value in vars(options).items() if name != "libraries"]
         return max(
-            [subprocess.call([sys.executable, __file__, it, *own]) for it in options.libraries]
+            [subprocess.call([sys.executable, __file__, name, *own]) for name in options.libraries]
         )
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    name, address = options.libraries[0], free_address()
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
+    name = options.libraries[0]
+    address = free_address()
     with tempfile.TemporaryDirectory() as folder:
         command = server_command(name, address, folder, options.jar)
         with subprocess.Popen(
@@ -204,10 +207,10 @@ def main() -> int:
         ) as server:
             try:
                 wait_for(server, address)
-                holds = measure(name, options, address, server.pid)
+                passed = measure(name, options, address, server.pid)
             finally:
                 server.kill()
-    return 0 if holds or name != "tenure" else 1
+    return 0 if passed or name != "tenure" else 1
 
 
 if __name__ == "__main__":

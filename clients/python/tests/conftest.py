@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support import Stage
+from support import Harness
 
 import tenure
 import tenure.testing
@@ -24,12 +24,12 @@ def election() -> str:
 
 
 @pytest.fixture
-def stage(node: tenure.LocalNode, tmp_path: Path, election: str) -> Iterator[Stage]:
-    with Stage(node.url, tmp_path, election).cleared() as stage:
-        yield stage
+def harness(node: tenure.LocalNode, tmp_path: Path, election: str) -> Iterator[Harness]:
+    with Harness(node.url, tmp_path, election).cleanup() as harness:
+        yield harness
 
 
 @pytest.fixture(params=["node", "double"])
 def at(request: pytest.FixtureRequest, node: tenure.LocalNode) -> tenure.Ports:
-    """The same test for both shows that the double can stand in."""
+    """Runs a test at both, to show that the test double behaves like a node."""
     return node if request.param == "node" else tenure.testing.Store()

@@ -1,4 +1,4 @@
-"""Real processes, and what they say."""
+"""Starts real processes and collects their output."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ T = TypeVar("T")
 HERE = Path(__file__).parent
 TIMEOUT = 60
 # For tests that expect one unbroken tenure on a busy machine, and never wait for a lease.
-LONG = 30
+LONG_TTL = 30
 DJANGO = {"DJANGO_SETTINGS_MODULE": "settings"}
 
 
 def until(what: str, found: Callable[[], T | None]) -> T:
     end = time.monotonic() + TIMEOUT
     while not (result := found()):
-        assert time.monotonic() < end, f"waited in vain for {what}"
+        assert time.monotonic() < end, f"timed out waiting for {what}"
         time.sleep(0.02)
     return result
 
@@ -38,12 +38,12 @@ def free_address() -> str:
         return f"127.0.0.1:{probe.getsockname()[1]}"
 
 
-def ask(url: str, body: dict[str, Any] | None = None) -> Any:
+def request_json(url: str, body: dict[str, Any] | None = None) -> Any:
     data = None if body is None else json.dumps(body).encode()
     request = urllib.request.Request(url, data, {"Content-Type": "application/json"})
     try:
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as answer:
-            return json.load(answer)
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
+            return json.load(response)
     except urllib.error.HTTPError as error:
         with error:
             return json.load(error)
@@ -60,7 +60,7 @@ class Process:
 
     def __init__(self, command: list[str], folder: Path, **variables: str) -> None:
         self.lines: list[Line] = []
-        self.other = ""
+        self.output = ""
         self.popen = subprocess.Popen(
             command,
             cwd=folder,
@@ -79,18 +79,18 @@ class Process:
                 word, token, nanos = text.split()
                 self.lines.append(Line(word, int(token), int(nanos)))
             except ValueError:
-                self.other += text
+                self.output += text
 
-    def said(self, word: str) -> list[Line]:
+    def events(self, word: str) -> list[Line]:
         return [line for line in self.lines if line.word == word]
 
-    def says(self, word: str, after: int = 0) -> Line:
+    def wait_for(self, word: str, after: int = 0) -> Line:
         """Waits for the first such line that is later than `after`."""
-        lines = until(word, lambda: [line for line in self.said(word) if line.nanos > after])
+        lines = until(word, lambda: [line for line in self.events(word) if line.nanos > after])
         return lines[0]
 
     def send(self, number: signal.Signals) -> int:
-        """Sends a signal, and gives the time just before."""
+        """Sends a signal, and returns the time just before."""
         now = time.time_ns()
         self.popen.send_signal(number)
         return now
@@ -107,10 +107,10 @@ class Process:
         self.exit_code()
         if self.popen.stdout:
             self.popen.stdout.close()
-        print(self.popen.args, *self.lines[-20:], self.other, sep="\n")  # Shown after a failure.
+        print(self.popen.args, *self.lines[-20:], self.output, sep="\n")  # Shown after a failure.
 
 
-class Stage:
+class Harness:
     """Starts processes that contend at one port, and ends them."""
 
     def __init__(self, url: str, folder: Path, election: str) -> None:
@@ -118,9 +118,10 @@ class Stage:
         self._processes: list[Process] = []
 
     def start(self, *command: str, **variables: str) -> Process:
-        usual = {"TENURE_HTTP": self.url, "ELECTION": self.election}
-        usual["PYTHONPATH"] = os.pathsep.join([str(HERE / "apps"), os.getenv("PYTHONPATH", ".")])
-        self._processes.append(Process(list(command), self.folder, **{**usual, **variables}))
+        defaults = {"TENURE_HTTP": self.url, "ELECTION": self.election}
+        paths = [str(HERE / "apps"), os.getenv("PYTHONPATH")]
+        defaults["PYTHONPATH"] = os.pathsep.join(filter(None, paths))
+        self._processes.append(Process(list(command), self.folder, **{**defaults, **variables}))
         return self._processes[-1]
 
     def python(self, *arguments: str, **variables: str) -> Process:
@@ -131,36 +132,36 @@ class Stage:
 
     def node(self, *arguments: str, listen: str = "127.0.0.1:0") -> Process:
         program = os.environ["TENURE_PROGRAM"]
-        usual = ["--json", "--id=n1", "--data-dir=node", f"--listen={listen}"]
-        node = self.start(program, "node", *usual, *arguments)
-        until("the node", lambda: "node_started" in node.other)
+        defaults = ["--json", "--id=n1", "--data-dir=node", f"--listen={listen}"]
+        node = self.start(program, "node", *defaults, *arguments)
+        until("the node", lambda: "node_started" in node.output)
         return node
 
     def redis(self, address: str) -> Process:
         host, port = address.split(":")
         server = self.start("redis-server", "--bind", host, "--port", port, "--save", "")
-        until("Redis", lambda: "Ready to accept" in server.other)
+        until("Redis", lambda: "Ready to accept" in server.output)
         return server
 
     def beat(self, app: str, file: str, *options: str, **variables: str) -> Process:
         command = ["-m", "celery", "-A", app, "beat", "-S", "tenure", "-s", file, *options]
         return self.python(*command, **variables)
 
-    def waits(self, count: int = 1) -> list[str]:
-        """Waits until so many candidates are in the queue, and gives their ids."""
+    def wait_for_queue(self, count: int = 1) -> list[str]:
+        """Waits until `count` candidates are queued, and returns their ids."""
 
         def queue() -> list[str] | None:
-            waiting = ask(f"{self.url}/v1/elections/{self.election}").get("waiting", [])
-            return [it["id"] for it in waiting] if len(waiting) >= count else None
+            waiting = request_json(f"{self.url}/v1/elections/{self.election}").get("waiting", [])
+            return [candidate["id"] for candidate in waiting] if len(waiting) >= count else None
 
         return until(f"{count} in the queue", queue)
 
     def operate(self, operation: str, **body: Any) -> None:
-        answer = ask(f"{self.url}/v1/elections/{self.election}/{operation}", body)
-        assert "code" not in answer, answer
+        response = request_json(f"{self.url}/v1/elections/{self.election}/{operation}", body)
+        assert "code" not in response, response
 
     @contextlib.contextmanager
-    def cleared(self) -> Iterator[Stage]:
+    def cleanup(self) -> Iterator[Harness]:
         try:
             yield self
         finally:
@@ -169,9 +170,9 @@ class Stage:
 
 
 def assert_no_stale_work(*processes: Process) -> None:
-    tokens = [it.token for it in sorted(work(*processes), key=lambda it: it.nanos)]
+    tokens = [line.token for line in sorted(work(*processes), key=lambda line: line.nanos)]
     assert tokens == sorted(tokens), "work under an old token after a newer one"
 
 
 def work(*processes: Process) -> list[Line]:
-    return [line for process in processes for line in process.said("work")]
+    return [line for process in processes for line in process.events("work")]

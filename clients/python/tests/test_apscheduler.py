@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 from apscheduler.executors.pool import ProcessPoolExecutor, ThreadPoolExecutor
-from support import LONG, TIMEOUT, until
+from support import LONG_TTL, TIMEOUT, until
 
 import tenure
 from tenure.apscheduler import BackgroundScheduler, leadership
@@ -51,7 +51,7 @@ class Replicas:
         self.database = database
         self.created: list[Any] = []
 
-    def create(self, name: str, shared: bool = False, ttl: float = LONG, **options: Any) -> Any:
+    def create(self, name: str, shared: bool = False, ttl: float = LONG_TTL, **options: Any) -> Any:
         if shared:
             url = f"sqlite:///{self.database}?timeout=0.1"
             options["jobstores"] = {"default": {"type": "sqlalchemy", "url": url}}

@@ -10,7 +10,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 from celery import Celery, beat, schedules
-from support import DJANGO, Stage, free_address, until
+from support import DJANGO, Harness, free_address, until
 
 import tenure
 import tenure.celery
@@ -23,25 +23,27 @@ PeriodicTask.objects.create(name="invoice", task="invoice", one_off=True, clocke
 """
 
 
-def test_a_task_that_the_broker_did_not_take_is_not_recorded(stage: Stage) -> None:
-    assert stage.python("-m", "django", "migrate", **DJANGO).exit_code() == 0
+def test_a_task_that_the_broker_did_not_take_is_not_recorded(harness: Harness) -> None:
+    assert harness.python("-m", "django", "migrate", **DJANGO).exit_code() == 0
     address = free_address()
     env = {"SCHEDULER": "django", "BROKER": f"redis://{address}", "NO_SCHEDULE": "1", **DJANGO}
-    process = stage.beat("ticks", "a", "--max-interval=1", "--loglevel=debug", **env)
-    until("the failed connection", lambda: "Not contending" in process.other)
-    assert tenure.leader(stage.election, at=stage.url) is None
+    process = harness.beat("ticks", "a", "--max-interval=1", "--loglevel=debug", **env)
+    until("the failed connection", lambda: "Not contending" in process.output)
+    assert tenure.leader(harness.election, at=harness.url) is None
 
-    broker = stage.redis(address)
-    until("the first tick", lambda: "Writing entries" in process.other)
+    broker = harness.redis(address)
+    until("the first tick", lambda: "Writing entries" in process.output)
     broker.close()
-    assert stage.python("-m", "django", "shell", "-c", ADD_ONE_OFF_TASK, **DJANGO).exit_code() == 0
-    until("the release", lambda: tenure.leader(stage.election, at=stage.url) is None)
-    with closing(sqlite3.connect(stage.folder / "db.sqlite")) as database:
+    assert (
+        harness.python("-m", "django", "shell", "-c", ADD_ONE_OFF_TASK, **DJANGO).exit_code() == 0
+    )
+    until("the release", lambda: tenure.leader(harness.election, at=harness.url) is None)
+    with closing(sqlite3.connect(harness.folder / "db.sqlite")) as database:
         query = "select total_run_count, enabled from django_celery_beat_periodictask where one_off"
         assert database.execute(query).fetchall() == [(0, 1)]
 
-    stage.redis(address)
-    process.says("tick")
+    harness.redis(address)
+    process.wait_for("tick")
 
 
 @pytest.mark.parametrize("minutes", [10, 60, 24 * 60])

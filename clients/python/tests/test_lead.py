@@ -13,7 +13,7 @@ import threading
 import time
 
 import pytest
-from support import LONG, TIMEOUT, Stage, ask, free_address, until
+from support import LONG_TTL, TIMEOUT, Harness, free_address, request_json, until
 
 import tenure
 from tenure import Leadership, Ports
@@ -21,12 +21,12 @@ from tenure.testing import Store
 
 
 class Body:
-    """Leads until it is told to stop, and then until the test lets it return."""
+    """Runs until it is told to stop, and then until the test lets it return."""
 
-    def __init__(self, lingers: bool = False) -> None:
+    def __init__(self, slow_to_stop: bool = False) -> None:
         self.calls: queue.Queue[Leadership] = queue.Queue()
         self.may_return = threading.Event()
-        if not lingers:
+        if not slow_to_stop:
             self.may_return.set()
 
     def __call__(self, leadership: Leadership) -> None:
@@ -44,32 +44,34 @@ def operate(at: Ports, operation: str, election: str) -> None:
     else:
         assert isinstance(at, tenure.LocalNode)
         url = f"{at.url}/v1/elections/{election}"
-        until("a successor", lambda: ask(url)["waiting"])
-        ask(f"{url}/{operation}", {})
+        until("a successor", lambda: request_json(url)["waiting"])
+        request_json(f"{url}/{operation}", {})
 
 
-def test_a_finished_body_gives_its_result_and_leads_no_more(at: Ports, election: str) -> None:
-    first = tenure.campaign(election, at=at, ttl=LONG).lead(lambda it: it)
+def test_finished_body_returns_its_result_and_releases(at: Ports, election: str) -> None:
+    first = tenure.campaign(election, at=at, ttl=LONG_TTL).lead(lambda leadership: leadership)
     assert first and not first.check() and first.remaining() == 0
-    second = tenure.campaign(election, at=at, ttl=LONG).lead(lambda it: it.token)
+    second = tenure.campaign(election, at=at, ttl=LONG_TTL).lead(
+        lambda leadership: leadership.token
+    )
     assert second and second > first.token
 
 
 def test_an_error_of_the_body_is_raised_after_the_release(at: Ports, election: str) -> None:
     with pytest.raises(ZeroDivisionError):
-        tenure.campaign(election, at=at, ttl=600).lead(lambda it: 1 // 0)
-    assert tenure.campaign(election, at=at, id="next").lead(lambda it: "led") == "led"
+        tenure.campaign(election, at=at, ttl=600).lead(lambda _: 1 // 0)
+    assert tenure.campaign(election, at=at, id="next").lead(lambda _: "led") == "led"
 
 
-def test_names_and_values_come_through(at: Ports, election: str) -> None:
+def test_names_and_values_round_trip(at: Ports, election: str) -> None:
     name = f"eu/{election}"
-    campaign = tenure.campaign(name, at=at, id="a:1", value="ü &=+%", ttl=LONG)
-    found = campaign.lead(lambda it: (tenure.leader(name, at=at), it.token))
+    campaign = tenure.campaign(name, at=at, id="a:1", value="ü &=+%", ttl=LONG_TTL)
+    found = campaign.lead(lambda leadership: (tenure.leader(name, at=at), leadership.token))
     assert found and found[0] == tenure.Leader("a:1", found[1], "ü &=+%")
 
 
 def test_close_waits_for_the_body_and_keeps_others_out(at: Ports, election: str) -> None:
-    slow, other = Body(lingers=True), Body()
+    slow, other = Body(slow_to_stop=True), Body()
     first = tenure.campaign(election, at=at, id="a", ttl=3).start(slow)
     leadership = slow.next()
     with tenure.campaign(election, at=at, id="b").start(other):
@@ -85,11 +87,11 @@ def test_close_waits_for_the_body_and_keeps_others_out(at: Ports, election: str)
 
 
 @pytest.mark.parametrize("operation", ["transfer", "evict"])
-def test_who_is_told_to_stop_contends_again(at: Ports, election: str, operation: str) -> None:
-    one, other = Body(lingers=True), Body()
-    with tenure.campaign(election, at=at, id="a", ttl=LONG).start(one):
+def test_stopped_leader_contends_again(at: Ports, election: str, operation: str) -> None:
+    one, other = Body(slow_to_stop=True), Body()
+    with tenure.campaign(election, at=at, id="a", ttl=LONG_TTL).start(one):
         first = one.next()
-        with tenure.campaign(election, at=at, id="b", ttl=LONG).start(other):
+        with tenure.campaign(election, at=at, id="b", ttl=LONG_TTL).start(other):
             operate(at, operation, election)
             assert not first.sleep(TIMEOUT)
             assert (first.remaining() > 0) == (operation == "transfer")
@@ -101,34 +103,34 @@ def test_who_is_told_to_stop_contends_again(at: Ports, election: str, operation:
 
 def test_close_ends_a_wait(at: Ports, election: str) -> None:
     body = Body()
-    with tenure.campaign(election, at=at, id="a", ttl=LONG).start(body):
+    with tenure.campaign(election, at=at, id="a", ttl=LONG_TTL).start(body):
         body.next()
         waiting = tenure.campaign(election, at=at, id="b")
         threading.Timer(0.3, waiting.close).start()
-        assert waiting.lead(lambda it: "led") is None
-        assert waiting.lead(lambda it: "led") is None
+        assert waiting.lead(lambda _: "led") is None
+        assert waiting.lead(lambda _: "led") is None
 
 
 def test_try_and_slots(at: Ports, election: str) -> None:
-    one, other = (tenure.campaign(election, at=at, id=name, ttl=LONG) for name in "ab")
-    inner = one.try_lead(lambda it: other.try_lead(lambda it: "led"))
+    one, other = (tenure.campaign(election, at=at, id=name, ttl=LONG_TTL) for name in "ab")
+    inner = one.try_lead(lambda _: other.try_lead(lambda _: "led"))
     assert inner == tenure.Attempt(led=True, finished=True, result=tenure.Attempt())
     assert not inner.result
     slots = [(one, "03-02"), (other, "03-02"), (other, "03-01"), (other, "03-03")]
-    led = [bool(campaign.try_lead(lambda it: None, slot=slot)) for campaign, slot in slots]
+    led = [bool(campaign.try_lead(lambda _: None, slot=slot)) for campaign, slot in slots]
     assert led == [True, False, False, True]
 
 
 def test_an_async_body_is_cancelled_and_awaited(at: Ports, election: str) -> None:
     async def main() -> None:
-        began, tidies, may_return = asyncio.Event(), asyncio.Event(), asyncio.Event()
+        began, cleaning_up, may_return = asyncio.Event(), asyncio.Event(), asyncio.Event()
 
         async def body(leadership: Leadership) -> None:
             began.set()
             try:
                 await asyncio.Event().wait()
             finally:
-                tidies.set()
+                cleaning_up.set()
                 while not may_return.is_set():
                     with contextlib.suppress(asyncio.CancelledError):
                         await may_return.wait()
@@ -136,13 +138,13 @@ def test_an_async_body_is_cancelled_and_awaited(at: Ports, election: str) -> Non
         async def token(leadership: Leadership) -> int:
             return leadership.token
 
-        leading = asyncio.ensure_future(tenure.campaign(election, at=at, ttl=LONG).lead(body))
+        leading = asyncio.ensure_future(tenure.campaign(election, at=at, ttl=LONG_TTL).lead(body))
         await began.wait()
         async with tenure.campaign(election, at=at, id="b") as other:
-            following = asyncio.ensure_future(other.lead(lambda it: token(it)))
+            following = asyncio.ensure_future(other.lead(lambda leadership: token(leadership)))
             for _ in range(3):
                 leading.cancel()
-                await tidies.wait()
+                await cleaning_up.wait()
                 await asyncio.sleep(0.2)
             assert not leading.done() and not following.done()
             may_return.set()
@@ -181,7 +183,7 @@ def test_a_body_that_fails_after_a_loss_is_logged(caplog: pytest.LogCaptureFixtu
     assert "fenced off" in caplog.text
 
 
-def test_start_outlives_an_error(caplog: pytest.LogCaptureFixture) -> None:
+def test_start_retries_after_an_error(caplog: pytest.LogCaptureFixture) -> None:
     tokens = []
 
     def body(leadership: Leadership) -> None:
@@ -195,10 +197,10 @@ def test_start_outlives_an_error(caplog: pytest.LogCaptureFixture) -> None:
 
 def test_a_coroutine_that_nothing_awaits_is_an_error() -> None:
     with Store(), pytest.raises(TypeError, match="async def"):
-        tenure.campaign("jobs").lead(lambda it: asyncio.sleep(0)).close()
+        tenure.campaign("jobs").lead(lambda _: asyncio.sleep(0)).close()
 
 
-def test_an_outage_is_said_once_and_is_not_a_no(caplog: pytest.LogCaptureFixture) -> None:
+def test_outage_is_logged_once_and_reported_as_unknown(caplog: pytest.LogCaptureFixture) -> None:
     body = Body()
     with Store() as store, tenure.campaign("jobs", ttl=2).start(body):
         first, events = body.next(), tenure.observe("jobs")
@@ -212,12 +214,12 @@ def test_an_outage_is_said_once_and_is_not_a_no(caplog: pytest.LogCaptureFixture
                 tenure.campaign("other").try_lead(body, timeout=1)
         assert body.next().token > first.token
         assert next(events)["event"] == "now"
-    said = [it.message for it in caplog.records if it.levelno == logging.WARNING]
-    assert sum("no Tenure port is reachable" in it for it in said) == 1
-    assert sum("reachable again" in it for it in said) == 1
+    messages = [record.message for record in caplog.records if record.levelno == logging.WARNING]
+    assert sum("no Tenure port is reachable" in message for message in messages) == 1
+    assert sum("reachable again" in message for message in messages) == 1
 
 
-def test_observers_follow(at: Ports, election: str) -> None:
+def test_observers_see_leader_changes(at: Ports, election: str) -> None:
     async def now() -> str:
         async for event in tenure.aobserve(election, at=at):
             return str(event["leader"]["id"])
@@ -225,10 +227,10 @@ def test_observers_follow(at: Ports, election: str) -> None:
 
     events = tenure.observe(election, at=at)
     assert next(events)["leader"] is None
-    with tenure.campaign(election, at=at, id="a", ttl=LONG).start(Body()):
-        assert next(it for it in events if it["leader"])["leader"]["id"] == "a"
+    with tenure.campaign(election, at=at, id="a", ttl=LONG_TTL).start(Body()):
+        assert next(event for event in events if event["leader"])["leader"]["id"] == "a"
         assert asyncio.run(now()) == "a"
-    assert next(it for it in events if not it["leader"])["view"] == "vacant"
+    assert next(event for event in events if not event["leader"])["view"] == "vacant"
 
 
 def hold_the_gil(seconds: float) -> None:
@@ -286,8 +288,8 @@ def test_a_block_holds_the_election_and_a_wait_is_bounded(at: Ports, election: s
         async with other.aleadership(wait=TIMEOUT) as leadership:
             return leadership.token
 
-    other = tenure.campaign(election, at=at, id="b", ttl=LONG)
-    with tenure.campaign(election, at=at, id="a", ttl=LONG).leadership() as first:
+    other = tenure.campaign(election, at=at, id="b", ttl=LONG_TTL)
+    with tenure.campaign(election, at=at, id="a", ttl=LONG_TTL).leadership() as first:
         assert first.check() and first.uncontested
         began = time.monotonic()
         with pytest.raises(tenure.NotElected), other.leadership(wait=0.3):
@@ -331,10 +333,10 @@ def test_a_later_slot_is_logged(
     assert caplog.text.count("the later slot 2 is already taken") == 1
 
 
-def test_single_attempts_appear_as_jobs(stage: Stage) -> None:
+def test_single_attempts_appear_as_jobs(harness: Harness) -> None:
     address = free_address()
     listen = free_address()
-    stage.node(f"--http={address}", listen=listen)
+    harness.node(f"--http={address}", listen=listen)
     tenure.campaign("good", at=address).try_lead(lambda _: None, slot="1")
     with pytest.raises(ZeroDivisionError):
         tenure.campaign("bad", at=address).try_lead(lambda _: 1 // 0)

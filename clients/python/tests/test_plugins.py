@@ -8,81 +8,87 @@ from signal import SIGCONT, SIGSTOP, SIGTERM
 from typing import Callable
 
 import pytest
-from support import DJANGO, Process, Stage, assert_no_stale_work
+from support import DJANGO, Harness, Process, assert_no_stale_work
 
 import tenure
 
 
-def play(stage: Stage, start: Callable[[str], Process], freezes_itself: bool) -> list[Process]:
+def freeze_and_hand_over(
+    harness: Harness, start: Callable[[str], Process], freezes_itself: bool
+) -> list[Process]:
     """The first leads and freezes; the second leads and gets SIGTERM; the first leads again."""
     first = start("a")
-    first.says("work")
+    first.wait_for("work")
     second = start("b")
-    stage.waits()
-    assert not second.said("work")
+    harness.wait_for_queue()
+    assert not second.events("work")
     if freezes_itself:
-        (stage.folder / "freeze").touch()
-        frozen = first.says("freezes").nanos
+        (harness.folder / "freeze").touch()
+        frozen = first.wait_for("freezes").nanos
     else:
         first.send(SIGSTOP)
-    second.says("work", after=second.says("work").nanos)
+    second.wait_for("work", after=second.wait_for("work").nanos)
     thawed = first.send(SIGCONT)
-    stage.waits()
-    second.says("work", after=time.time_ns())
+    harness.wait_for_queue()
+    second.wait_for("work", after=time.time_ns())
     stopped = second.send(SIGTERM)
-    again = first.says("work", after=frozen if freezes_itself else thawed)
+    again = first.wait_for("work", after=frozen if freezes_itself else thawed)
     assert again.nanos > stopped, "it worked after the thaw"
     assert second.exit_code() in (0, -SIGTERM)  # uvicorn raises the signal again at its end.
-    assert again.nanos > max(it.nanos for it in second.lines if it.word != "ran")
+    assert again.nanos > max(line.nanos for line in second.lines if line.word != "ran")
     # APScheduler logs each job that is cancelled or not started.
-    assert "Traceback" not in second.other or "raised an exception" in second.other
+    assert "Traceback" not in second.output or "raised an exception" in second.output
     return [first, second]
 
 
 @pytest.mark.parametrize("thread", ["", "yes"], ids=["task", "thread"])
-def test_fastapi(stage: Stage, thread: str) -> None:
+def test_fastapi(harness: Harness, thread: str) -> None:
     def start(name: str) -> Process:
-        return stage.python("-m", "uvicorn", "web:app", f"--uds={name}.sock", THREAD=thread)
+        return harness.python("-m", "uvicorn", "web:app", f"--uds={name}.sock", THREAD=thread)
 
-    first, second = play(stage, start, freezes_itself=False)
+    first, second = freeze_and_hand_over(harness, start, freezes_itself=False)
     assert second.lines[-1].word == "over"
     assert_no_stale_work(first, second)
 
 
-def test_django(stage: Stage) -> None:
-    first, second = play(stage, lambda _: stage.python("-m", "django", "bill", **DJANGO), False)
+def test_django(harness: Harness) -> None:
+    first, second = freeze_and_hand_over(
+        harness, lambda _: harness.python("-m", "django", "bill", **DJANGO), False
+    )
     assert second.lines[-1].word == "over" and second.exit_code() == 0
     assert_no_stale_work(first, second)
 
 
 @pytest.mark.parametrize("kind", ["BackgroundScheduler", "BlockingScheduler", "AsyncIOScheduler"])
-def test_apscheduler(stage: Stage, kind: str) -> None:
-    first, second = play(stage, lambda _: stage.python("-m", "jobs", kind), freezes_itself=True)
-    first.says("ran", after=time.time_ns())
-    seconds = [line.token for line in first.said("ran") + second.said("ran")]
+def test_apscheduler(harness: Harness, kind: str) -> None:
+    first, second = freeze_and_hand_over(
+        harness, lambda _: harness.python("-m", "jobs", kind), freezes_itself=True
+    )
+    first.wait_for("ran", after=time.time_ns())
+    seconds = [line.token for line in first.events("ran") + second.events("ran")]
     assert len(seconds) == len(set(seconds)), "a job ran twice"
-    assert len(second.said("over")) == len(second.said("work"))
+    assert len(second.events("over")) == len(second.events("work"))
     assert_no_stale_work(first, second)
 
 
-def test_celery_beat(stage: Stage) -> None:
-    assert stage.python("-m", "tasks", "b").exit_code() == 0
-    first, second = play(
-        stage, lambda name: stage.beat("tasks", name, SCHEDULER="tasks:Freezing"), True
+def test_celery_beat(harness: Harness) -> None:
+    assert harness.python("-m", "tasks", "b").exit_code() == 0
+    first, second = freeze_and_hand_over(
+        harness, lambda name: harness.beat("tasks", name, SCHEDULER="tasks:Freezing"), True
     )
-    assert "often is not sent" in first.other
-    assert not second.said("daily"), "it sent what was due under other leaders"
+    assert "often is not sent" in first.output
+    assert not second.events("daily"), "it sent what was due under other leaders"
     assert second.exit_code() == 0
 
 
-def test_one_worker_of_a_preloading_gunicorn_leads(stage: Stage) -> None:
+def test_one_worker_of_a_preloading_gunicorn_leads(harness: Harness) -> None:
     options = "-w 3 --preload -b unix:web.sock -c python:preloaded preloaded:app"
-    server = stage.python("-m", "gunicorn", *options.split(), HOME=str(stage.folder))
-    leader = server.says("pid")
-    stage.waits(2)
-    assert [line.token for line in server.said("inherits")] == [0, 0, 0]
+    server = harness.python("-m", "gunicorn", *options.split(), HOME=str(harness.folder))
+    leader = server.wait_for("pid")
+    harness.wait_for_queue(2)
+    assert [line.token for line in server.events("inherits")] == [0, 0, 0]
     os.kill(leader.token, SIGTERM)
-    assert server.says("pid", after=leader.nanos).nanos > server.says("over").nanos
-    master = tenure.leader(f"{stage.election}-master", at=stage.url)
+    assert server.wait_for("pid", after=leader.nanos).nanos > server.wait_for("over").nanos
+    master = tenure.leader(f"{harness.election}-master", at=harness.url)
     assert master and master.id.endswith(f"-{server.popen.pid}")
     assert_no_stale_work(server)

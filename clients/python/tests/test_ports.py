@@ -1,4 +1,4 @@
-"""Finding a port, proving who one is, and answers that no good port gives."""
+"""Port URLs, authentication, and malformed responses."""
 
 from __future__ import annotations
 
@@ -10,20 +10,20 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support import LONG, Stage, free_address, until
+from support import LONG_TTL, Harness, free_address, until
 
 import tenure
 
 SECRET = "0123456789abcdef-s3cret-0123456789abcdef"
-SILENCE = b"silence"
+NO_RESPONSE = b"silence"
 
 
 def leads(at: tenure.Ports | str) -> bool:
-    return bool(tenure.campaign("jobs", at=at, ttl=LONG).lead(lambda it: True))
+    return bool(tenure.campaign("jobs", at=at, ttl=LONG_TTL).lead(lambda _: True))
 
 
 @pytest.mark.parametrize(
-    ("urls", "words"),
+    ("urls", "message"),
     [
         (f"https://me:{SECRET},x@localhost", "TENURE_HTTP_TOKEN_FILE"),
         (f"http://localhost/?token={SECRET}", r"contains \?"),
@@ -33,8 +33,8 @@ def leads(at: tenure.Ports | str) -> bool:
         (" , ", "empty"),
     ],
 )
-def test_a_bad_url_is_explained(urls: str, words: str) -> None:
-    with pytest.raises(tenure.Error, match=words) as error:
+def test_a_bad_url_is_explained(urls: str, message: str) -> None:
+    with pytest.raises(tenure.Error, match=message) as error:
         tenure.Ports(urls)
     assert SECRET not in str(error.value)
 
@@ -47,15 +47,15 @@ def test_a_bad_token_is_explained_and_not_shown(tmp_path: Path) -> None:
         assert SECRET not in str(error.value)
 
 
-def test_a_refusal_ends_the_campaign_with_its_words(node: tenure.LocalNode) -> None:
+def test_fatal_rejection_is_raised_with_its_message(node: tenure.LocalNode) -> None:
     with pytest.raises(tenure.Refused, match="ttl") as error:
-        tenure.campaign("jobs", at=node, ttl=0.001).lead(lambda it: None)
+        tenure.campaign("jobs", at=node, ttl=0.001).lead(lambda _: None)
     assert error.value.code == "bad_request"
 
 
-def test_proxy_variables_are_ignored(stage: Stage) -> None:
+def test_proxy_variables_are_ignored(harness: Harness) -> None:
     proxy = f"http://{free_address()}"
-    assert stage.worker("--steps 1", http_proxy=proxy, no_proxy="").exit_code() == 0
+    assert harness.worker("--steps 1", http_proxy=proxy, no_proxy="").exit_code() == 0
 
 
 def certificates(folder: Path) -> None:
@@ -71,13 +71,13 @@ def certificates(folder: Path) -> None:
         issue(name, "-CA", "ca.crt", "-CAkey", "ca.key", *leaf)
 
 
-def test_tls_and_tokens(stage: Stage, node: tenure.LocalNode) -> None:
-    folder, address = stage.folder, free_address()
+def test_tls_and_tokens(harness: Harness, node: tenure.LocalNode) -> None:
+    folder, address = harness.folder, free_address()
     url, ca, file = f"https://{address}", folder / "ca.crt", folder / "token"
     certificates(folder)
     file.write_text(SECRET)
     file.chmod(0o600)
-    stage.node(f"--http={address}", "--http-certs=.", "--http-token-file=token")
+    harness.node(f"--http={address}", "--http-certs=.", "--http-token-file=token")
 
     assert leads(tenure.Ports(url, ca=ca, cert=folder / "client.crt", key=folder / "client.key"))
     for encoding in ("utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"):
@@ -98,9 +98,9 @@ def test_tls_and_tokens(stage: Stage, node: tenure.LocalNode) -> None:
 
 @contextlib.contextmanager
 def scripted(lines: bytes, check: bytes, *first: bytes | None) -> Iterator[tuple[str, list[str]]]:
-    """A released port with fixed answers. Gives its URL, and the requests that it has seen.
+    """A first-release port with fixed responses. Yields its URL and the requests it has received.
 
-    Its first answers, whatever is asked, are `first`: None stands for the usual one.
+    `first` overrides its first responses; None stands for the default response.
     """
 
     class Handler(socketserver.StreamRequestHandler):
@@ -109,14 +109,16 @@ def scripted(lines: bytes, check: bytes, *first: bytes | None) -> Iterator[tuple
             while self.rfile.readline().strip():
                 pass
             requests.append(request)
-            if script and (answer := script.pop(0)) is not None:
-                self.rfile.read() if answer == SILENCE else self.wfile.write(answer)
+            if script and (response := script.pop(0)) is not None:
+                self.rfile.read() if response == NO_RESPONSE else self.wfile.write(response)
                 return
-            answers = {"GET": b"404 No\r\n\r\n", "PUT": b"200 OK\r\n\r\n" + lines}
+            responses = {"GET": b"404 No\r\n\r\n", "PUT": b"200 OK\r\n\r\n" + lines}
             if request.startswith("POST"):
                 self.rfile.read(2)
             with contextlib.suppress(OSError):
-                self.wfile.write(b"HTTP/1.1 " + answers.get(request[:3], b"200 OK\r\n\r\n" + check))
+                self.wfile.write(
+                    b"HTTP/1.1 " + responses.get(request[:3], b"200 OK\r\n\r\n" + check)
+                )
                 if request.startswith("PUT") and lines.endswith((b"\n", b"x")):
                     self.rfile.read()
 
@@ -134,13 +136,16 @@ ELECTED = b'{"event":"new"}\n{"event":"elected","token":18446744073709551615,"ne
 LEADS = b'{"leads":true,"token":18446744073709551615,"valid_ms":29000,"new":1}'
 
 
-def test_a_released_port_is_sent_only_what_it_knows() -> None:
+def test_old_port_gets_only_supported_parameters() -> None:
     with scripted(ELECTED, LEADS) as (url, requests):
         assert (
-            tenure.campaign("a/b", id="c", at=url, ttl=LONG).lead(lambda it: it.token) == 2**64 - 1
+            tenure.campaign("a/b", id="c", at=url, ttl=LONG_TTL).lead(
+                lambda leadership: leadership.token
+            )
+            == 2**64 - 1
         )
         with pytest.raises(tenure.Error, match="does not offer `wait_ms`"):
-            tenure.campaign("a/b", at=url).try_lead(lambda it: None)
+            tenure.campaign("a/b", at=url).try_lead(lambda _: None)
     path = "/behind/v1/elections/a%2Fb/candidates/c"
     assert f"PUT {path}?checks=true&ttl_ms=30000 HTTP/1.1\r\n" in requests
     assert f"DELETE {path}?token={2**64 - 1} HTTP/1.1\r\n" in requests
@@ -157,33 +162,36 @@ def test_a_released_port_is_sent_only_what_it_knows() -> None:
         (ELECTED[:-1], LEADS, "PUT"),
         (b"x" * (2 << 20), LEADS, "PUT"),
     ],
-    ids=["no", "other token", "no number", "no time", "half answer", "half line", "endless line"],
+    ids=["no", "other token", "no number", "no time", "half response", "half line", "endless line"],
 )
-def test_only_a_whole_check_with_its_token_lets_it_lead(
+def test_only_a_complete_check_with_the_right_token_grants_time(
     lines: bytes, check: bytes, seen: str
 ) -> None:
     led: list[tenure.Leadership] = []
     with scripted(lines, check) as (url, requests):
         campaign = tenure.campaign("jobs", at=url, ttl=2).start(led.append)
-        until("three requests", lambda: led or sum(it.startswith(seen) for it in requests) >= 3)
+        until(
+            "three requests",
+            lambda: led or sum(request.startswith(seen) for request in requests) >= 3,
+        )
         campaign.close()
     assert not led
 
 
-def test_a_slot_that_a_lost_attempt_may_have_taken_is_not_skipped_in_silence() -> None:
+def test_slot_taken_after_a_lost_response_is_an_error() -> None:
     can = b'HTTP/1.1 200 OK\r\n\r\n{"can":["slot"]}'
     taken = b'HTTP/1.1 409 No\r\n\r\n{"code":"slot_taken","title":"","detail":"","next":""}'
     with scripted(b"", b"", can, taken, can, b"", can, taken) as (url, _):
-        campaign = tenure.campaign("jobs", at=url, ttl=LONG)
-        assert not campaign.try_lead(lambda it: None, slot="1")
+        campaign = tenure.campaign("jobs", at=url, ttl=LONG_TTL)
+        assert not campaign.try_lead(lambda _: None, slot="1")
         with pytest.raises(tenure.Unavailable, match="may have taken"):
-            campaign.try_lead(lambda it: None, slot="2", timeout=60)
+            campaign.try_lead(lambda _: None, slot="2", timeout=60)
 
 
 def test_a_slow_port_is_kept_if_there_is_no_other() -> None:
-    """To connect anew costs an overloaded port more than the check that it was late for."""
+    """A reconnect costs an overloaded port more than the check that it was late for."""
     check = LEADS.replace(b"29000", b'8000,"resume":"key"')
-    with scripted(ELECTED, check, None, None, None, SILENCE) as (url, requests):
-        with tenure.campaign("jobs", at=url, ttl=8).start(lambda it: it.sleep()):
-            until("a request after the silence", lambda: len(requests) > 4)
+    with scripted(ELECTED, check, None, None, None, NO_RESPONSE) as (url, requests):
+        with tenure.campaign("jobs", at=url, ttl=8).start(lambda leadership: leadership.sleep()):
+            until("a request after the timeout", lambda: len(requests) > 4)
         assert requests[4].startswith("POST")

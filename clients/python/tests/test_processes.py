@@ -8,7 +8,7 @@ from pathlib import Path
 from signal import SIGCONT, SIGKILL, SIGSTOP, SIGTERM
 
 import pytest
-from support import Stage, ask, assert_no_stale_work, free_address, until
+from support import Harness, assert_no_stale_work, free_address, request_json, until
 
 import tenure
 
@@ -16,63 +16,63 @@ both = pytest.mark.parametrize("kind", ["", "--asyncio"])
 
 
 @both
-def test_sigterm_lets_the_step_end_before_the_next_leads(stage: Stage, kind: str) -> None:
-    first = stage.worker(f"{kind} --rude --step-ms 2000 --ttl-ms 120000")
-    first.says("work")
-    second = stage.worker(kind)
-    stage.waits()
+def test_sigterm_lets_the_step_end_before_the_next_leads(harness: Harness, kind: str) -> None:
+    first = harness.worker(f"{kind} --rude --step-ms 2000 --ttl-ms 120000")
+    first.wait_for("work")
+    second = harness.worker(kind)
+    harness.wait_for_queue()
     first.send(SIGTERM)
-    assert second.says("elected").nanos > first.says("over").nanos
-    assert first.says("over").nanos - first.said("work")[-1].nanos >= 2e9
-    assert (first.exit_code(), first.other) == (0, "")
+    assert second.wait_for("elected").nanos > first.wait_for("over").nanos
+    assert first.wait_for("over").nanos - first.events("work")[-1].nanos >= 2e9
+    assert (first.exit_code(), first.output) == (0, "")
 
 
 CLOSES_IN_A_HANDLER = """
 import os, signal, time, tenure
-def say(word): print(word, 0, time.time_ns(), flush=True)
+def emit(word): print(word, 0, time.time_ns(), flush=True)
 def body(leadership):
-    say("elected")
+    emit("elected")
     leadership.sleep()
     time.sleep(0.5)
-    say("over")
+    emit("over")
 campaign = tenure.campaign(os.environ["ELECTION"], ttl=120)
-signal.signal(signal.SIGTERM, lambda *_: (campaign.close(), say("closed"), os._exit(0)))
+signal.signal(signal.SIGTERM, lambda *_: (campaign.close(), emit("closed"), os._exit(0)))
 campaign.start(body)
 while True:
     time.sleep(1)
 """
 
 
-def test_close_in_a_handler_waits_for_a_body_in_another_thread(stage: Stage) -> None:
-    process = stage.python("-c", CLOSES_IN_A_HANDLER)
-    process.says("elected")
+def test_close_in_a_handler_waits_for_a_body_in_another_thread(harness: Harness) -> None:
+    process = harness.python("-c", CLOSES_IN_A_HANDLER)
+    process.wait_for("elected")
     process.send(SIGTERM)
     assert process.exit_code() == 0
     assert [line.word for line in process.lines] == ["elected", "over", "closed"]
 
 
-def test_exit_waits_for_a_body_in_the_background(stage: Stage) -> None:
-    program = CLOSES_IN_A_HANDLER.replace('campaign.close(), say("closed"), os._exit(0)', "exit()")
-    url = stage.url.replace("127.0.0.1", "localhost")
-    process = stage.python("-c", program, TENURE_HTTP=url)
-    process.says("elected")
+def test_exit_waits_for_a_body_in_the_background(harness: Harness) -> None:
+    program = CLOSES_IN_A_HANDLER.replace('campaign.close(), emit("closed"), os._exit(0)', "exit()")
+    url = harness.url.replace("127.0.0.1", "localhost")
+    process = harness.python("-c", program, TENURE_HTTP=url)
+    process.wait_for("elected")
     process.send(SIGTERM)
-    assert (process.exit_code(), process.other, process.lines[-1].word) == (0, "", "over")
+    assert (process.exit_code(), process.output, process.lines[-1].word) == (0, "", "over")
 
 
 @both
-def test_a_child_neither_leads_nor_disturbs(stage: Stage, kind: str) -> None:
-    parent = stage.worker(f"{kind} --fork --ttl-ms 30000")
-    token = parent.says("work").token
+def test_forked_child_does_not_lead_or_affect_its_parent(harness: Harness, kind: str) -> None:
+    parent = harness.worker(f"{kind} --fork --ttl-ms 30000")
+    token = parent.wait_for("work").token
     children = Path(f"/proc/{parent.popen.pid}/task/{parent.popen.pid}/children")
     child = until("the child", lambda: children.read_text().strip())
     until("its end", lambda: ") Z " in Path(f"/proc/{child}/stat").read_text())
-    assert parent.says("work", after=time.time_ns()).token == token
-    leader = tenure.leader(stage.election, at=stage.url)
+    assert parent.wait_for("work", after=time.time_ns()).token == token
+    leader = tenure.leader(harness.election, at=harness.url)
     assert leader and leader.token == token
     parent.send(SIGTERM)
-    assert (parent.exit_code(), parent.other) == (0, "")
-    assert [it.word for it in parent.lines if it.word != "work"] == [
+    assert (parent.exit_code(), parent.output) == (0, "")
+    assert [line.word for line in parent.lines if line.word != "work"] == [
         *("started", "elected", "over", "left")
     ]
 
@@ -80,92 +80,93 @@ def test_a_child_neither_leads_nor_disturbs(stage: Stage, kind: str) -> None:
 FORKS_AND_CONTENDS = """
 import os, time, tenure
 campaign = tenure.campaign(os.environ["ELECTION"], ttl=120)
-def say(word, leadership): print(word, leadership.token, time.time_ns(), flush=True)
+def emit(word, leadership): print(word, leadership.token, time.time_ns(), flush=True)
 def body(leadership):
-    say("parent", leadership)
+    emit("parent", leadership)
     if os.fork() == 0:
-        campaign.lead(lambda own: say("child", own))
+        campaign.lead(lambda own: emit("child", own))
         os._exit(0)
     time.sleep(600)
 campaign.lead(body)
 """
 
 
-def test_a_child_contends_itself_and_follows_its_killed_parent(stage: Stage) -> None:
-    process = stage.python("-Wignore", "-c", FORKS_AND_CONTENDS)
-    token = process.says("parent").token
-    stage.waits()
+def test_a_child_contends_itself_and_follows_its_killed_parent(harness: Harness) -> None:
+    process = harness.python("-Wignore", "-c", FORKS_AND_CONTENDS)
+    token = process.wait_for("parent").token
+    harness.wait_for_queue()
     killed = process.send(SIGKILL)
-    child = process.says("child")  # Long before the lease is over.
+    child = process.wait_for("child")  # Long before the lease is over.
     assert child.token > token and child.nanos > killed
 
 
 @both
-def test_after_a_freeze_no_step_is_stale(stage: Stage, kind: str) -> None:
+def test_after_a_freeze_no_step_is_stale(harness: Harness, kind: str) -> None:
     options = f"{kind} --ttl-ms 2000 --hang-ms 2000"
-    first = stage.worker(options)
-    first.says("work")
-    second = stage.worker(options)
-    stage.waits()
+    first = harness.worker(options)
+    first.wait_for("work")
+    second = harness.worker(options)
+    harness.wait_for_queue()
     first.send(SIGSTOP)
-    second.says("work")
-    first.says("over", after=first.send(SIGCONT))
-    first.says("work", after=second.send(SIGTERM))
+    second.wait_for("work")
+    first.wait_for("over", after=first.send(SIGCONT))
+    first.wait_for("work", after=second.send(SIGTERM))
     assert_no_stale_work(first, second)
 
 
 @both
-def test_a_busy_interpreter_keeps_its_token(stage: Stage, kind: str) -> None:
-    first = stage.worker(f"{kind} --ttl-ms 3000 --busy-ms 4500")
-    token = first.says("work").token
-    second = stage.worker()
-    assert first.says("work", after=first.says("over").nanos).token == token
-    assert not second.said("elected")
+def test_a_busy_interpreter_keeps_its_token(harness: Harness, kind: str) -> None:
+    first = harness.worker(f"{kind} --ttl-ms 3000 --busy-ms 4500")
+    token = first.wait_for("work").token
+    second = harness.worker()
+    assert first.wait_for("work", after=first.wait_for("over").nanos).token == token
+    assert not second.events("elected")
 
 
-def test_the_kernel_ends_a_body_that_outlasts_its_lease(stage: Stage) -> None:
-    first = stage.worker("--kill --ttl-ms 3000 --hang-ms 3000 --busy-ms 600000")
-    first.says("work")
-    second = stage.worker()
+def test_the_kernel_ends_a_body_that_outlasts_its_lease(harness: Harness) -> None:
+    first = harness.worker("--kill --ttl-ms 3000 --hang-ms 3000 --busy-ms 600000")
+    first.wait_for("work")
+    second = harness.worker()
     assert first.exit_code() == -SIGKILL
     assert_no_stale_work(first, second)
 
 
 OUTLIVES_ITS_TIMER = """
 import os, time, tenure
-tenure.campaign(os.environ["ELECTION"], ttl=3, on_overrun="kill").lead(lambda it: it.sleep(3.5))
+campaign = tenure.campaign(os.environ["ELECTION"], ttl=3, on_overrun="kill")
+campaign.lead(lambda leadership: leadership.sleep(3.5))
 time.sleep(3.2)
 """
 
 
-def test_the_kernel_spares_who_is_renewed_or_has_returned(stage: Stage) -> None:
-    assert stage.python("-c", OUTLIVES_ITS_TIMER).exit_code() == 0
+def test_kill_timer_is_reset_by_renewals_and_by_return(harness: Harness) -> None:
+    assert harness.python("-c", OUTLIVES_ITS_TIMER).exit_code() == 0
 
 
-def test_a_killed_leader_starts_again_under_its_id(stage: Stage) -> None:
-    first = stage.worker("--id a --ttl-ms 120000")
-    token = first.says("work").token
+def test_a_killed_leader_starts_again_under_its_id(harness: Harness) -> None:
+    first = harness.worker("--id a --ttl-ms 120000")
+    token = first.wait_for("work").token
     first.send(SIGKILL)
-    assert stage.worker("--id a").says("work").token > token
+    assert harness.worker("--id a").wait_for("work").token > token
 
 
-def test_it_waits_for_its_node_and_keeps_its_token_over_a_restart(stage: Stage) -> None:
+def test_candidate_waits_for_its_node_and_keeps_its_token_over_a_restart(harness: Harness) -> None:
     address = free_address()
-    worker = stage.worker("--id a --ttl-ms 20000", TENURE_HTTP=f"{free_address()}, {address}")
-    until("a complaint", lambda: "no Tenure port is reachable" in worker.other)
-    node = stage.node(f"--http={address}")
-    token = worker.says("work").token
+    worker = harness.worker("--id a --ttl-ms 20000", TENURE_HTTP=f"{free_address()}, {address}")
+    until("a complaint", lambda: "no Tenure port is reachable" in worker.output)
+    node = harness.node(f"--http={address}")
+    token = worker.wait_for("work").token
     node.close()
-    stage.node(f"--http={address}")
-    check = f"http://{address}/v1/elections/{stage.election}/candidates/a/check"
-    until("the tenure at the new port", lambda: ask(check, {}).get("token") == token)
-    assert worker.says("work", after=time.time_ns()).token == token
-    assert not worker.said("over")
+    harness.node(f"--http={address}")
+    check = f"http://{address}/v1/elections/{harness.election}/candidates/a/check"
+    until("the tenure at the new port", lambda: request_json(check, {}).get("token") == token)
+    assert worker.wait_for("work", after=time.time_ns()).token == token
+    assert not worker.events("over")
 
 
-def test_a_body_is_told_in_time_when_its_node_freezes(stage: Stage) -> None:
+def test_body_stops_before_lease_expiry_when_its_node_freezes(harness: Harness) -> None:
     address = free_address()
-    node = stage.node(f"--http={address}")
+    node = harness.node(f"--http={address}")
 
     def body(leadership: tenure.Leadership) -> None:
         node.send(SIGSTOP)
@@ -179,14 +180,14 @@ def test_a_body_is_told_in_time_when_its_node_freezes(stage: Stage) -> None:
     assert 0 < left[0] <= 1
 
 
-def test_a_hundred_elections_share_one_thread_and_few_connections(stage: Stage) -> None:
-    worker = stage.worker("--asyncio --elections 100 --step-ms 5000 --ttl-ms 20000")
-    until("all tenures", lambda: len(worker.said("elected")) == 100)
+def test_a_hundred_elections_share_one_thread_and_few_connections(harness: Harness) -> None:
+    worker = harness.worker("--asyncio --elections 100 --step-ms 5000 --ttl-ms 20000")
+    until("all tenures", lambda: len(worker.events("elected")) == 100)
     process = Path(f"/proc/{worker.popen.pid}")
     assert len(os.listdir(process / "task")) == 2
     assert len(os.listdir(process / "fd")) < 100 + 16
     worker.send(SIGTERM)
-    assert (worker.exit_code(), worker.other, len(worker.said("over"))) == (0, "", 100)
+    assert (worker.exit_code(), worker.output, len(worker.events("over"))) == (0, "", 100)
 
 
 STARTS_A_NODE_IN_A_THREAD = """
@@ -197,27 +198,28 @@ thread.start()
 thread.join()
 time.sleep(0.2)
 print(nodes[0].url, flush=True)
-tenure.campaign("jobs", at=nodes[0]).lead(lambda it: print("led", it.token, 1, flush=True))
+campaign = tenure.campaign("jobs", at=nodes[0])
+campaign.lead(lambda leadership: print("led", leadership.token, 1, flush=True))
 time.sleep(600)
 """
 
 
-def test_a_local_node_ends_with_its_parent_and_not_before(stage: Stage) -> None:
-    parent = stage.python("-c", STARTS_A_NODE_IN_A_THREAD, TENURE_JOIN=free_address())
-    token = parent.says("led").token
+def test_a_local_node_ends_with_its_parent_and_not_before(harness: Harness) -> None:
+    parent = harness.python("-c", STARTS_A_NODE_IN_A_THREAD, TENURE_JOIN=free_address())
+    token = parent.wait_for("led").token
     with pytest.raises(tenure.Error, match="did not start"):
-        tenure.local(http=parent.other.strip().removeprefix("http://"))
+        tenure.local(http=parent.output.strip().removeprefix("http://"))
     parent.send(SIGKILL)
 
     def is_gone() -> bool:
         try:
-            ask(parent.other.strip() + "/v1")
+            request_json(parent.output.strip() + "/v1")
         except OSError:
             return True
         return False
 
     until("the node's end", is_gone)
-    assert stage.python("-c", STARTS_A_NODE_IN_A_THREAD).says("led").token > token
+    assert harness.python("-c", STARTS_A_NODE_IN_A_THREAD).wait_for("led").token > token
 
 
 def test_a_missing_program_is_named(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,24 +11,24 @@ from signal import SIGCONT, SIGKILL, SIGSTOP, SIGTERM
 from typing import Callable
 
 import pytest
-from support import DJANGO, Line, Process, Stage, assert_no_stale_work, free_address, until
+from support import DJANGO, Harness, Line, Process, assert_no_stale_work, free_address, until
 
 SKIPPED = re.compile(r"skipping the runs of .* from (\S+ \S+) to (\S+ \S+):")
 SKIPPED_ONE = re.compile(r"skipping job .* due at ((\S+ \S+)):")
 
 
-def inject_faults(stage: Stage, start: Callable[[int], Process], word: str) -> list[Process]:
+def inject_faults(harness: Harness, start: Callable[[int], Process], word: str) -> list[Process]:
     """Each fault hits the replica that has just worked. Returns all processes that ran."""
     address = free_address()
-    stage.url = f"http://{address}"
-    node = stage.node(f"--http={address}")
+    harness.url = f"http://{address}"
+    node = harness.node(f"--http={address}")
     replicas = [start(0)]
 
     def next_worker() -> Process:
         now = time.time_ns()
         worked = until(
             word,
-            lambda: [r for r in replicas if any(line.nanos > now for line in r.said(word))],
+            lambda: [r for r in replicas if any(line.nanos > now for line in r.events(word))],
         )
         # Between two ticks: a crash between sending and recording repeats a task in plain beat too.
         time.sleep(0.3)
@@ -37,12 +37,12 @@ def inject_faults(stage: Stage, start: Callable[[int], Process], word: str) -> l
     next_worker()
     replicas += [start(1), start(2)]
     for signal in (SIGTERM, SIGKILL):
-        stage.waits(2)
+        harness.wait_for_queue(2)
         leader = next_worker()
         leader.send(signal)
         assert leader.exit_code() in (0, -signal)
         replicas.append(start(len(replicas)))
-    stage.waits(2)
+    harness.wait_for_queue(2)
     paused = next_worker()
     paused.send(SIGSTOP)
     assert next_worker() is not paused
@@ -50,16 +50,16 @@ def inject_faults(stage: Stage, start: Callable[[int], Process], word: str) -> l
     next_worker()
     node.close()
     time.sleep(3)  # One lease.
-    stage.node(f"--http={address}")
+    harness.node(f"--http={address}")
     next_worker()
     next_worker()
     return replicas
 
 
 def assert_each_tick_ran_once_or_is_logged(replicas: list[Process]) -> None:
-    lines: list[Line] = [line for replica in replicas for line in replica.said("tick")]
+    lines: list[Line] = [line for replica in replicas for line in replica.events("tick")]
     ticks = sorted(line.token / 1000 for line in lines)
-    log = "".join(replica.other for replica in replicas)
+    log = "".join(replica.output for replica in replicas)
     skipped = [
         [datetime.fromisoformat(text).timestamp() for text in span]
         for span in SKIPPED.findall(log) + SKIPPED_ONE.findall(log)
@@ -73,37 +73,37 @@ def assert_each_tick_ran_once_or_is_logged(replicas: list[Process]) -> None:
         assert any(first - 0.01 <= tick <= last + 0.01 for first, last in skipped), tick
 
 
-def use_write_ahead_log(stage: Stage) -> None:
+def use_write_ahead_log(harness: Harness) -> None:
     """Or a replica that is paused in a query would lock the others out."""
-    with contextlib.closing(sqlite3.connect(stage.folder / "db.sqlite")) as database:
+    with contextlib.closing(sqlite3.connect(harness.folder / "db.sqlite")) as database:
         database.execute("pragma journal_mode=wal")
 
 
 @pytest.mark.parametrize("kind", ["asyncio", "shared"])
-def test_apscheduler(stage: Stage, kind: str) -> None:
-    use_write_ahead_log(stage)
-    replicas = inject_faults(stage, lambda _: stage.python("-m", "replica", kind), "tick")
+def test_apscheduler(harness: Harness, kind: str) -> None:
+    use_write_ahead_log(harness)
+    replicas = inject_faults(harness, lambda _: harness.python("-m", "replica", kind), "tick")
     assert_each_tick_ran_once_or_is_logged(replicas)
 
 
 @pytest.mark.parametrize("scheduler", ["ticks:File", "django", "redbeat.RedBeatScheduler"])
-def test_celery_beat(stage: Stage, scheduler: str) -> None:
+def test_celery_beat(harness: Harness, scheduler: str) -> None:
     env = {"SCHEDULER": scheduler}
     if scheduler == "django":
         env.update(DJANGO)
-        use_write_ahead_log(stage)
-        assert stage.python("-m", "django", "migrate", **DJANGO).exit_code() == 0
+        use_write_ahead_log(harness)
+        assert harness.python("-m", "django", "migrate", **DJANGO).exit_code() == 0
     elif "redbeat" in scheduler:
         address = free_address()
-        stage.redis(address)
+        harness.redis(address)
         env["BROKER"] = f"redis://{address}"
-    replicas = inject_faults(stage, lambda n: stage.beat("ticks", f"beat{n}", **env), "tick")
+    replicas = inject_faults(harness, lambda n: harness.beat("ticks", f"beat{n}", **env), "tick")
     assert_each_tick_ran_once_or_is_logged(replicas)
 
 
 @pytest.mark.parametrize("command", ["uvicorn web:app --uds={}.sock", "django bill"])
-def test_a_continuous_body(stage: Stage, command: str) -> None:
+def test_a_continuous_body(harness: Harness, command: str) -> None:
     def start(number: int) -> Process:
-        return stage.python("-m", *command.format(number).split(), **DJANGO)
+        return harness.python("-m", *command.format(number).split(), **DJANGO)
 
-    assert_no_stale_work(*inject_faults(stage, start, "work"))
+    assert_no_stale_work(*inject_faults(harness, start, "work"))

@@ -7,46 +7,48 @@ import shutil
 from signal import SIGKILL, SIGTERM
 
 import pytest
-from support import HERE, Process, Stage, free_address, until
+from support import HERE, Harness, Process, free_address, until
 
 import tenure
 
-BEGINNING = """
+PRELUDE = """
 import os, signal, sys, threading, time, tenure
-def say(word, token=0): os.write(1, f"{word} {token} {time.time_ns()}\\n".encode())
+def emit(word, token=0): os.write(1, f"{word} {token} {time.time_ns()}\\n".encode())
 def begin(name, **options):
     return tenure.campaign(os.environ["TENURE_HTTP"], os.environ["ELECTION"], name, **options)
 def work(campaign, step):
     for leadership in campaign:
-        say("elected", leadership.token)
+        emit("elected", leadership.token)
         while leadership.check():
             time.sleep(step)
-        say("over")
+        emit("over")
 """
 LEADS = "with begin('a', ttl_ms=2000) as campaign: work(campaign, 0.1)"
 
 
-def run(stage: Stage, program: str, **variables: str) -> Process:
-    shutil.copy(os.getenv("TENURE_FILE", HERE.parents[1] / "tenure.py"), stage.folder / "tenure.py")
-    return stage.python("-Wignore", "-c", BEGINNING + program, **variables)
+def run(harness: Harness, program: str, **variables: str) -> Process:
+    shutil.copy(
+        os.getenv("TENURE_FILE", HERE.parents[1] / "tenure.py"), harness.folder / "tenure.py"
+    )
+    return harness.python("-Wignore", "-c", PRELUDE + program, **variables)
 
 
 FORKS = """
 with begin("a", ttl_ms=30000) as campaign:
     for leadership in campaign:
         if os.fork() == 0:
-            say("believes", int(leadership.check()))
+            emit("believes", int(leadership.check()))
         else:
-            say("child", os.wait()[1])
+            emit("child", os.wait()[1])
             time.sleep(600)
 """
 
 
-def test_a_child_neither_leads_nor_releases(stage: Stage) -> None:
-    parent = run(stage, FORKS)
-    assert parent.says("child").token == 0
-    assert parent.says("believes").token == 0
-    leader = tenure.leader(stage.election, at=stage.url)
+def test_a_child_neither_leads_nor_releases(harness: Harness) -> None:
+    parent = run(harness, FORKS)
+    assert parent.wait_for("child").token == 0
+    assert parent.wait_for("believes").token == 0
+    leader = tenure.leader(harness.election, at=harness.url)
     assert leader and leader.id == "a"
 
 
@@ -67,14 +69,14 @@ with campaign:
 
 
 @pytest.mark.parametrize("where", CLOSES)
-def test_close_releases_after_the_body(stage: Stage, where: str) -> None:
-    first = run(stage, CLOSES[where])
-    first.says("elected")
-    second = stage.worker()
-    stage.waits()
+def test_close_releases_after_the_body(harness: Harness, where: str) -> None:
+    first = run(harness, CLOSES[where])
+    first.wait_for("elected")
+    second = harness.worker()
+    harness.wait_for_queue()
     first.send(SIGTERM)
-    assert second.says("elected").nanos > first.says("over").nanos
-    assert (first.exit_code(), first.other) == (0, "")
+    assert second.wait_for("elected").nanos > first.wait_for("over").nanos
+    assert (first.exit_code(), first.output) == (0, "")
 
 
 @pytest.mark.parametrize(
@@ -86,23 +88,23 @@ def test_close_releases_after_the_body(stage: Stage, where: str) -> None:
     ],
     ids=["after the loop", "with an iterator kept", "closed with an iterator kept"],
 )
-def test_who_has_left_keeps_nobody_out(stage: Stage, program: str) -> None:
-    run(stage, program + "\nsay('left'); time.sleep(600)").says("left")
-    stage.worker().says("elected")
+def test_closed_campaign_does_not_block_others(harness: Harness, program: str) -> None:
+    run(harness, program + "\nemit('left'); time.sleep(600)").wait_for("left")
+    harness.worker().wait_for("elected")
 
 
-def test_a_killed_leader_starts_again_under_its_id(stage: Stage) -> None:
-    first = run(stage, LEADS.replace("2000", "5000"))
-    token = first.says("elected").token
+def test_a_killed_leader_starts_again_under_its_id(harness: Harness) -> None:
+    first = run(harness, LEADS.replace("2000", "5000"))
+    token = first.wait_for("elected").token
     first.send(SIGKILL)
-    second = run(stage, LEADS)
+    second = run(harness, LEADS)
     until("its end or its tenure", lambda: second.lines or second.popen.poll() is not None)
     assert second.lines and second.lines[0].token > token
 
 
-def test_it_waits_for_its_node(stage: Stage) -> None:
+def test_candidate_waits_for_its_node(harness: Harness) -> None:
     address = free_address()
-    early = run(stage, LEADS, TENURE_HTTP=address)
-    assert "trying on" in until("a complaint", lambda: early.other)
-    stage.node(f"--http={address}")
-    early.says("elected")
+    early = run(harness, LEADS, TENURE_HTTP=address)
+    assert "trying on" in until("a complaint", lambda: early.output)
+    harness.node(f"--http={address}")
+    early.wait_for("elected")

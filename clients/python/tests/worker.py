@@ -39,7 +39,7 @@ PID, STEP = os.getpid(), options.step_ms / 1000
 ONCE = options.tries or options.slot is not None
 
 
-def say(word: str, token: int = 0, nanos: int = 0) -> None:
+def emit(word: str, token: int = 0, nanos: int = 0) -> None:
     if os.getpid() == PID or word == "child":
         os.write(1, f"{word} {token} {nanos or time.time_ns()}\n".encode())
 
@@ -48,7 +48,7 @@ def fork(leadership: tenure.Leadership) -> None:
     if os.fork() == 0:
         for _ in range(60):
             if leadership.check():
-                say("child", leadership.token)
+                emit("child", leadership.token)
             time.sleep(0.05)
         sys.exit(0)
 
@@ -60,7 +60,7 @@ def steps(leadership: tenure.Leadership) -> Iterator[None]:
         if not leadership.check():
             return
         if not options.elections:
-            say("work", leadership.token, now)
+            emit("work", leadership.token, now)
         if step == 1 and options.fork:
             options.fork = False
             fork(leadership)
@@ -73,16 +73,16 @@ def steps(leadership: tenure.Leadership) -> Iterator[None]:
 
 
 def body(leadership: tenure.Leadership) -> None:
-    say("elected", leadership.token)
+    emit("elected", leadership.token)
     try:
         for _ in steps(leadership):
             (time.sleep if options.rude else leadership.sleep)(STEP)
     finally:
-        say("over", leadership.token)
+        emit("over", leadership.token)
 
 
 async def async_body(leadership: tenure.Leadership) -> None:
-    say("elected", leadership.token)
+    emit("elected", leadership.token)
     try:
         for _ in steps(leadership):
             end = time.monotonic() + STEP
@@ -91,7 +91,7 @@ async def async_body(leadership: tenure.Leadership) -> None:
                     await asyncio.sleep(end - time.monotonic())
             await asyncio.sleep(end - time.monotonic())
     finally:
-        say("over", leadership.token)
+        emit("over", leadership.token)
 
 
 def in_threads(campaigns: list[tenure.Campaign]) -> None:
@@ -104,15 +104,15 @@ def in_threads(campaigns: list[tenure.Campaign]) -> None:
             if not ONCE:
                 campaign.lead(body)
             elif not campaign.try_lead(body, slot=options.slot):
-                say("skipped")
+                emit("skipped")
         except tenure.Error as error:
             errors.append(error)
             stop()
 
     errors: list[tenure.Error] = []
     signal.signal(signal.SIGTERM, stop)
-    say("started")
-    others = [threading.Thread(target=lead, args=(it,)) for it in campaigns[1:]]
+    emit("started")
+    others = [threading.Thread(target=lead, args=(campaign,)) for campaign in campaigns[1:]]
     for thread in others:
         thread.start()
     lead(campaigns[0])
@@ -128,13 +128,13 @@ async def in_tasks(campaigns: list[tenure.Campaign]) -> None:
             if not ONCE:
                 await campaign.lead(async_body)
             elif not await campaign.try_lead(async_body, slot=options.slot):
-                say("skipped")
+                emit("skipped")
 
     tasks = [asyncio.ensure_future(lead(campaign)) for campaign in campaigns]
     asyncio.get_running_loop().add_signal_handler(
         signal.SIGTERM, lambda: [t.cancel() for t in tasks]
     )
-    say("started")
+    emit("started")
     for outcome in await asyncio.gather(*tasks, return_exceptions=True):
         if isinstance(outcome, Exception):
             raise outcome
@@ -156,7 +156,7 @@ def main() -> None:
             loop.run_until_complete(in_tasks(campaigns))
     else:
         in_threads(campaigns)
-    say("left")
+    emit("left")
 
 
 try:

@@ -5,7 +5,7 @@ import { describe, it, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { tryLead } from 'tenure';
-import { Child, checkNestLifecycle, example, freeAddress, LONG, node, queued, until } from './support.mjs';
+import { Child, checkNestLifecycle, example, freeAddress, LONG_TTL_MS, node, queued, until } from './support.mjs';
 
 const CRON = example('node-cron').replace('0 3 * * *', '* * * * * *');
 const DONE = /the work of (\S+) is done/;
@@ -22,19 +22,19 @@ async function jobResults(url: string): Promise<Record<string, string>> {
 }
 
 describe('frameworks', { concurrency: 4 }, () => {
-  it('node-cron skips and logs a tick for which no port answers', async (t) => {
+  it('node-cron skips and logs a tick for which no port responds', async (t) => {
     const alone = Child.of(t, CRON.replace('{ cron }', '{ ttlMs: 200, waitMs: 0 }'), {
       TENURE_HTTP: await freeAddress(),
     });
     await until('the error', () => /cannot tell whose turn it is in nightly/.test(alone.errors));
-    assert.deepEqual(alone.found(DONE), []);
+    assert.deepEqual(alone.matches(DONE), []);
   });
 
   it('node-cron accepts any task name, and reports results like tryLead', async (t) => {
     const { url } = await node(t);
     const source = `${CRON.replace("'nightly'", "'nächtlicher Lauf'")}
       cron.schedule('* * * * * *', () => { throw new Error('no'); }, { name: 'broken', distributed: true });`;
-    await Child.of(t, source, { TENURE_HTTP: url }).says(DONE);
+    await Child.of(t, source, { TENURE_HTTP: url }).waitFor(DONE);
     await tryLead('good', () => {}, { url });
     await assert.rejects(tryLead('bad', () => assert.fail('line\nbreak'), { url }));
     await tryLead('lock', () => {}, { url, record: false });
@@ -53,47 +53,50 @@ describe('frameworks', { concurrency: 4 }, () => {
 
   it('Nest hands over at SIGTERM, after its running job', async (t) => {
     const { url } = await node(t);
-    const a = nest(t, url, LONG, { SLOW: '1' });
-    const first = await a.says(/^cron (\d+)/);
-    const b = nest(t, url, LONG);
+    const a = nest(t, url, LONG_TTL_MS, { SLOW: '1' });
+    const first = await a.waitFor(/^cron (\d+)/);
+    const b = nest(t, url, LONG_TTL_MS);
     await queued(url, 'jobs');
     a.process.kill('SIGTERM');
-    await a.says(/told to stop/);
-    const started = a.found(/^(?:cron|interval)/).length;
+    await a.waitFor(/told to stop/);
+    const started = a.matches(/^(?:cron|interval)/).length;
     await sleep(1200);
-    assert.deepEqual([a.found(/^(?:cron|interval)/).length, b.found(/^(?:cron|interval)/)], [started, []]);
+    assert.deepEqual([a.matches(/^(?:cron|interval)/).length, b.matches(/^(?:cron|interval)/)], [started, []]);
     a.process.stdin.write('finish\n');
-    await a.ends('SIGTERM');
-    assert(BigInt(await b.says(/^cron (\d+)/)) > BigInt(first));
+    await a.expectExit('SIGTERM');
+    assert(BigInt(await b.waitFor(/^cron (\d+)/)) > BigInt(first));
   });
 
   it('Nest runs no job of a leader that was frozen and replaced', async (t) => {
     const { url } = await node(t);
     const a = nest(t, url, 5000);
-    await a.says(/^cron/);
+    await a.waitFor(/^cron/);
     const b = nest(t, url, 5000);
     await queued(url, 'jobs');
     a.process.kill('SIGSTOP');
-    const second = BigInt(await b.says(/^cron (\d+)/));
-    const stale = () => a.found(/^(?:cron|interval) (\d+)/).filter((token) => BigInt(token) < second).length;
+    const second = BigInt(await b.waitFor(/^cron (\d+)/));
+    const stale = () => a.matches(/^(?:cron|interval) (\d+)/).filter((token) => BigInt(token) < second).length;
     const before = stale();
     a.process.kill('SIGCONT');
-    await a.says(/leads jobs no more/);
+    await a.waitFor(/leads jobs no more/);
     b.process.kill('SIGTERM');
-    await a.says(/leads jobs with token/, 1);
+    await a.waitFor(/leads jobs with token/, 1);
     // One job may have been frozen between its check and its line. At the thaw two are due.
     assert(stale() <= before + 1, a.lines.join('\n'));
   });
 
-  it('Nest ends at a refusal that cannot pass', async (t) => {
+  it('Nest exits on a fatal rejection', async (t) => {
     const app = nest(t, (await node(t)).url, 10);
-    await app.ends(1);
+    await app.expectExit(1);
     assert.match(app.errors, /too short/);
   });
 
   it('Express hands over and exits at SIGTERM', async (t) => {
     const { url } = await node(t);
-    const source = example('Express').replace('{ signal: stop.signal }', `{ signal: stop.signal, ttlMs: ${LONG} }`);
+    const source = example('Express').replace(
+      '{ signal: stop.signal }',
+      `{ signal: stop.signal, ttlMs: ${LONG_TTL_MS} }`,
+    );
     // Without the process id, only a release lets the next one lead before the lease is over.
     const start = () =>
       Child.of(t, source.replace('ttlMs', 'pid: false, ttlMs').replace('?? 3000,', "?? 3000, '127.0.0.1',"), {
@@ -101,13 +104,13 @@ describe('frameworks', { concurrency: 4 }, () => {
         PORT: '0',
       });
     const a = start();
-    await a.says(/sending/);
+    await a.waitFor(/sending/);
     const b = start();
     await queued(url, 'outbox');
-    const served = await fetch(`http://127.0.0.1:${await b.says(/serving at (\d+)/)}`);
-    assert.deepEqual([await served.text(), b.found(/sending/)], ['every replica serves\n', []]);
+    const served = await fetch(`http://127.0.0.1:${await b.waitFor(/serving at (\d+)/)}`);
+    assert.deepEqual([await served.text(), b.matches(/sending/)], ['every replica serves\n', []]);
     a.process.kill('SIGTERM');
-    await a.ends(0);
-    await b.says(/sending/);
+    await a.expectExit(0);
+    await b.waitFor(/sending/);
   });
 });

@@ -55,9 +55,9 @@ it('Nest 10, the oldest supported version, orders its hooks and jobs', async (t)
 
 it('the tarball works in an empty project', async (t) => {
   const project = scratch(t);
-  const run = (program: string, ...words: string[]) => {
+  const run = (program: string, ...args: string[]) => {
     try {
-      execFileSync(program, words, { cwd: project, encoding: 'utf8', stdio: 'pipe' });
+      execFileSync(program, args, { cwd: project, encoding: 'utf8', stdio: 'pipe' });
     } catch (error) {
       assert.fail(`${error}\n${(error as { stdout: string }).stdout}`);
     }
@@ -66,7 +66,7 @@ it('the tarball works in an empty project', async (t) => {
   const env = { TENURE_HTTP: (await node(t)).url };
   const works = async (file: string, pattern: RegExp) => {
     const child = new Child(t, [join(project, file)], env);
-    await child.says(pattern);
+    await child.waitFor(pattern);
     child.process.kill('SIGKILL');
   };
   write('package.json', '{}');

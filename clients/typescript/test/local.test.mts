@@ -21,15 +21,15 @@ describe('local()', { concurrency: 4 }, () => {
   it('keeps no process alive, and leaves nothing behind', async (t) => {
     const TMPDIR = scratch(t);
     const parent = Child.of(t, START, { TMPDIR });
-    await parent.ends(0);
-    const pid = await parent.says(/pid (\d+)/);
+    await parent.expectExit(0);
+    const pid = await parent.waitFor(/pid (\d+)/);
     await until('the end of the node', () => hasEnded(pid));
     assert.deepEqual(readdirSync(TMPDIR), []);
   });
 
   it('does not outlive a parent that is killed', async (t) => {
     const parent = Child.of(t, `${START} setInterval(() => {}, 1000);`, { TMPDIR: scratch(t) });
-    const pid = await parent.says(/pid (\d+)/);
+    const pid = await parent.waitFor(/pid (\d+)/);
     assert(!hasEnded(pid));
     parent.process.kill('SIGKILL');
     await until('the end of the node', () => hasEnded(pid));
@@ -40,13 +40,13 @@ describe('local()', { concurrency: 4 }, () => {
     symlinkSync(process.env.TENURE_PROGRAM ?? assert.fail('set TENURE_PROGRAM'), join(bin, 'tenure'));
     mkdirSync(join(modules, 'tenure-node'));
     writeFileSync(join(modules, 'tenure-node/index.js'), `exports.path = '${bin}/of-the-package';`);
-    await Child.of(t, START, { TENURE_PROGRAM: '', PATH: bin }).ends(0);
+    await Child.of(t, START, { TENURE_PROGRAM: '', PATH: bin }).expectExit(0);
     for (const [TENURE_PROGRAM, tried] of [
       ['', 'of-the-package'],
       [`${bin}/of-the-variable`, 'of-the-variable'],
     ] as const) {
       const parent = Child.of(t, START, { TENURE_PROGRAM, NODE_PATH: modules, PATH: bin });
-      await parent.ends(1);
+      await parent.expectExit(1);
       assert.match(parent.errors, new RegExp(`${tried} did not start a node: .*ENOENT.*Install`));
     }
   });
@@ -55,7 +55,7 @@ describe('local()', { concurrency: 4 }, () => {
     const dataDir = scratch(t);
     const source = `${START.replace('local()', `local({ dataDir: '${dataDir}' })`)} setInterval(() => {}, 1000);`;
     const owner = Child.of(t, source);
-    const pid = await owner.says(/pid (\d+)/);
+    const pid = await owner.waitFor(/pid (\d+)/);
     const shared = await node(t, { dataDir });
     assert.equal(String(shared.pid), pid);
     owner.process.kill('SIGKILL');
@@ -71,8 +71,8 @@ describe('local()', { concurrency: 4 }, () => {
       else require('${PACKAGE}').local().then(({ url }) => console.log('url', url));`;
     writeFileSync(join(TMPDIR, 'app.cjs'), source);
     const primary = new Child(t, [join(TMPDIR, 'app.cjs')], { TMPDIR });
-    await primary.says(/url (.*)/, 2);
-    assert.equal(new Set(primary.found(/url (.*)/)).size, 1);
+    await primary.waitFor(/url (.*)/, 2);
+    assert.equal(new Set(primary.matches(/url (.*)/)).size, 1);
   });
 
   it('fails with the error of the program', async (t) => {

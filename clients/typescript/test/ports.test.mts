@@ -1,38 +1,38 @@
-/** Finding a port, getting in, and losing it. */
+/** Port URLs, authentication, and port failures. */
 
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, it } from 'node:test';
 import { lead, leader, observe, Refused, tryLead, Unavailable } from 'tenure';
-import { Child, candidate, freeAddress, LONG, node, scratch, until } from './support.mjs';
+import { Child, candidate, freeAddress, LONG_TTL_MS, node, scratch, until } from './support.mjs';
 
 const log = () => {};
 
 describe('ports', { concurrency: 4 }, () => {
-  it('a campaign waits for its node, and says so once', async (t) => {
+  it('a campaign waits for its node, and logs the outage once', async (t) => {
     const http = await freeAddress();
     const a = candidate(t, 'e', { url: http });
-    await until('a word of the log', () => a.logged.length);
+    await until('a log line', () => a.logged.length);
     await node(t, { http });
     await a.run(0);
     assert.equal(a.logged.length, 2, a.logged.join('\n'));
     assert.match(a.logged.join('\n'), /^no port is reachable at .*ECONNREFUSED.*\n.* is reachable$/);
   });
 
-  it('a tenure outlasts the restart of its node, and an observer says that it does not know', async (t) => {
-    const place = { http: await freeAddress(), dataDir: scratch(t) };
-    const first = await node(t, place);
+  it('a tenure outlasts the restart of its node, and an observer reports the view as unknown', async (t) => {
+    const options = { http: await freeAddress(), dataDir: scratch(t) };
+    const first = await node(t, options);
     const a = candidate(t, 'e', { url: first.url, ttlMs: 20_000 });
     const leadership = await a.run(0);
     const events = observe('e', { url: first.url, log });
     t.after(() => events.return());
     await events.next();
     await first.close();
-    await until('a doubt', async () => (await events.next()).value?.view === 'unknown');
+    await until('the unknown view', async () => (await events.next()).value?.view === 'unknown');
     const deadline = () => performance.now() + leadership.remainingMs();
     const before = deadline();
-    const second = await node(t, place);
+    const second = await node(t, options);
     await until('a renewal', () => deadline() > before + 5000);
     assert.equal(leadership.signal.aborted, false);
     assert.equal((await until('a leader', async () => (await events.next()).value?.leader)).token, leadership.token);
@@ -40,7 +40,7 @@ describe('ports', { concurrency: 4 }, () => {
     await until('the release', async () => (await leader('e', { url: second.url })) === null);
   });
 
-  it('checks that a frozen node does not answer are given up, and it leads again after the thaw', async (t) => {
+  it('checks to a paused node time out, and the candidate leads again afterwards', async (t) => {
     const { url, pid } = await node(t);
     const a = candidate(t, 'e', { url, ttlMs: 5000 });
     const first = await a.run(0);
@@ -51,19 +51,19 @@ describe('ports', { concurrency: 4 }, () => {
     await a.run(1);
   });
 
-  it('the next URL of a list is asked', async (t) => {
+  it('the next URL of a list is tried', async (t) => {
     const url = `${await freeAddress()}, ${(await node(t)).url}/`;
     assert.equal(await lead('e', () => 1, { url }), 1);
     assert.equal(await leader('other', { url }), null);
   });
 
-  it('no answer is not a no', async () => {
+  it('an unreachable port is an error, not a skip', async () => {
     const at = { url: await freeAddress(), ttlMs: 200, log };
     await assert.rejects(tryLead('e', assert.fail as () => never, at), Unavailable);
     await assert.rejects(leader('e', at), Unavailable);
   });
 
-  it('what cannot work is refused with its cause, and without secrets', async (t) => {
+  it('invalid options are rejected with their cause, and without secrets', async (t) => {
     const { url } = await node(t);
     const dir = scratch(t);
     const file = (name: string, content: string) => {
@@ -85,12 +85,12 @@ describe('ports', { concurrency: 4 }, () => {
       [{ ttlMs: 10 }, /too short/],
       [{ id: '\ud800' }, /the id cannot be sent/],
     ] as const) {
-      const isTold = (error: unknown) => {
+      const isExpected = (error: unknown) => {
         assert(error instanceof Refused);
         assert.match(error.message, cause);
         return !error.message.includes('SECRET');
       };
-      await assert.rejects(lead('e', assert.fail as () => never, { url, ...options }), isTold);
+      await assert.rejects(lead('e', assert.fail as () => never, { url, ...options }), isExpected);
     }
   });
 
@@ -105,13 +105,13 @@ describe('ports', { concurrency: 4 }, () => {
         sockets.add(request.socket);
         if (request.method === 'POST' && leaders === 100 && ++checks === 100) stop.abort();
       });
-      const body = ({ signal }) => sleep(${LONG}, ++leaders, { signal });
+      const body = ({ signal }) => sleep(${LONG_TTL_MS}, ++leaders, { signal });
       await Promise.all([...Array(100).keys()].map((at) => lead('e' + at, body, { ttlMs: 20_000, signal: stop.signal })));
       await sleep(50);
       console.log(sockets.size, 'sockets', process.getActiveResourcesInfo().includes('Timeout') ? 'and a timer' : 'alone');`;
     const child = Child.of(t, source, { TENURE_HTTP: (await node(t)).url });
-    await child.ends(0);
-    const sockets = Number(await child.says(/^(\d+) sockets alone/));
+    await child.expectExit(0);
+    const sockets = Number(await child.waitFor(/^(\d+) sockets alone/));
     assert(sockets >= 100 && sockets <= 110, `${sockets}`);
     assert.equal(child.errors, '');
   });

@@ -11,8 +11,8 @@ async function injectFaults(t: TestContext, start: (url: string) => Child, tick:
   const { url, close } = await node(t, options);
   const replicas = [start(url), start(url), start(url)];
   const nextWorker = async () => {
-    const before = replicas.map((replica) => replica.found(tick).length);
-    const worker = await until('a tick', () => replicas.find((each, at) => each.found(tick).length !== before[at]));
+    const before = replicas.map((replica) => replica.matches(tick).length);
+    const worker = await until('a tick', () => replicas.find((each, at) => each.matches(tick).length !== before[at]));
     await sleep(300);
     return worker;
   };
@@ -34,7 +34,7 @@ async function injectFaults(t: TestContext, start: (url: string) => Child, tick:
   await until('all to exit', () => replicas.every((replica) => replica.hasEnded));
 
   const toSecond = (time: string) => Math.floor(Date.parse(time) / 1000) * 1000;
-  const ticks = replicas.flatMap((replica) => replica.found(tick).map(toSecond));
+  const ticks = replicas.flatMap((replica) => replica.matches(tick).map(toSecond));
   assert.deepEqual(ticks, [...new Set(ticks)], 'a tick ran twice');
   const missed: number[] = [];
   for (let time = Math.min(...ticks); time < Math.max(...ticks); time += 1000) {
@@ -53,7 +53,7 @@ describe('three replicas', { concurrency: 2 }, () => {
     const { missed, output } = await injectFaults(t, start, /the work of (\S+) is done/, 5000);
     for (const time of missed.map((ms) => new Date(ms))) {
       const isLogged = () =>
-        [`slot ${time.toISOString()}`, `missed execution at ${time}`].some((words) => output().includes(words));
+        [`slot ${time.toISOString()}`, `missed execution at ${time}`].some((args) => output().includes(args));
       await until(`a log line for ${time.toISOString()}`, isLogged);
     }
   });

@@ -14,16 +14,16 @@ import { fileURLToPath } from 'node:url';
 import { type Leadership, type LeadOptions, type LocalNode, type LocalOptions, lead, local } from 'tenure';
 
 export const PACKAGE = fileURLToPath(new URL('..', import.meta.url));
-/** No test waits for such a lease to end: what comes sooner was handed over. */
-export const LONG = 600_000;
+/** No test waits for this lease to expire, so a takeover proves a release. */
+export const LONG_TTL_MS = 600_000;
 const TIMEOUT_MS = 60_000;
 
-export async function until<T>(what: string, look: () => T | Promise<T>): Promise<NonNullable<T>> {
+export async function until<T>(what: string, probe: () => T | Promise<T>): Promise<NonNullable<T>> {
   for (const end = performance.now() + TIMEOUT_MS; performance.now() < end; await sleep(20)) {
-    const found = await look();
+    const found = await probe();
     if (found) return found;
   }
-  assert.fail(`waited in vain for ${what}`);
+  assert.fail(`timed out waiting for ${what}`);
 }
 
 export async function node(t: TestContext, options?: LocalOptions): Promise<LocalNode> {
@@ -47,16 +47,16 @@ export async function freeAddress(): Promise<string> {
 }
 
 export async function operate(url: string, election: string, verb: string, how: object = {}): Promise<void> {
-  const asked = { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(how) };
-  const answer = await fetch(`${url}/v1/elections/${encodeURIComponent(election)}/${verb}`, asked);
-  assert.equal(answer.status, 200, await answer.text());
+  const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(how) };
+  const response = await fetch(`${url}/v1/elections/${encodeURIComponent(election)}/${verb}`, request);
+  assert.equal(response.status, 200, await response.text());
 }
 
 /** Waits until somebody is in the queue behind the leader. */
 export async function queued(url: string, election: string): Promise<void> {
   await until('a candidate that waits', async () => {
-    const answer = await fetch(`${url}/v1/elections/${encodeURIComponent(election)}`);
-    return ((await answer.json()) as { waiting?: unknown[] }).waiting?.length;
+    const response = await fetch(`${url}/v1/elections/${encodeURIComponent(election)}`);
+    return ((await response.json()) as { waiting?: unknown[] }).waiting?.length;
   });
 }
 
@@ -74,7 +74,12 @@ export function candidate(t: TestContext, election: string, options: LeadOptions
     await once(leadership.signal, 'abort');
     await mayFinish;
   };
-  const ended = lead(election, body, { ttlMs: LONG, log: (it) => logged.push(it), ...options, signal: stop.signal });
+  const ended = lead(election, body, {
+    ttlMs: LONG_TTL_MS,
+    log: (line) => logged.push(line),
+    ...options,
+    signal: stop.signal,
+  });
   const leave = () => {
     stop.abort();
     finish();
@@ -92,8 +97,8 @@ export class Child {
   errors = '';
   #end: number | string | undefined;
 
-  constructor(t: TestContext, words: string[], env: Record<string, string> = {}) {
-    this.process = spawn(process.execPath, words, { cwd: PACKAGE, env: { ...process.env, NO_COLOR: '1', ...env } });
+  constructor(t: TestContext, args: string[], env: Record<string, string> = {}) {
+    this.process = spawn(process.execPath, args, { cwd: PACKAGE, env: { ...process.env, NO_COLOR: '1', ...env } });
     createInterface(this.process.stdout).on('line', (line) => this.lines.push(line));
     this.process.stderr.on('data', (piece) => {
       this.errors += piece;
@@ -113,19 +118,19 @@ export class Child {
   }
 
   /** The first group of each line that matches, or the whole match. */
-  found(pattern: RegExp): string[] {
+  matches(pattern: RegExp): string[] {
     return this.lines.flatMap((line) => pattern.exec(line)?.at(-1) ?? []);
   }
 
-  says(pattern: RegExp, index = 0): Promise<string> {
+  waitFor(pattern: RegExp, index = 0): Promise<string> {
     return until(`${pattern}`, () => {
-      const found = this.found(pattern)[index];
+      const found = this.matches(pattern)[index];
       assert(found || this.#end === undefined, `it ended without ${pattern}: ${this.errors}`);
       return found;
     });
   }
 
-  async ends(how: number | string): Promise<void> {
+  async expectExit(how: number | string): Promise<void> {
     await until('the end of a process', () => this.#end !== undefined);
     assert.equal(this.#end, how, this.errors);
   }
@@ -141,14 +146,14 @@ export function example(heading: string): string {
 export async function checkNestLifecycle(t: TestContext, app: string): Promise<void> {
   const { url } = await node(t);
   const first = new Child(t, [app], { TENURE_HTTP: url });
-  await first.says(/^ran at the start/);
-  await first.says(/^interval after the stall/);
+  await first.waitFor(/^ran at the start/);
+  await first.waitFor(/^interval after the stall/);
   const second = new Child(t, [app], { TENURE_HTTP: url });
   await queued(url, 'jobs');
   first.process.kill('SIGTERM');
-  await first.ends('SIGTERM');
-  assert.deepEqual(first.found(/^(?:job ended|closed)/), ['job ended', 'closed', 'closed', 'closed']);
-  const lastOfFirst = Number(first.found(/^interval .* at (\d+)/).at(-1));
-  assert(Number(await second.says(/^interval .* at (\d+)/)) - lastOfFirst >= 990, 'an interval was cut short');
+  await first.expectExit('SIGTERM');
+  assert.deepEqual(first.matches(/^(?:job ended|closed)/), ['job ended', 'closed', 'closed', 'closed']);
+  const lastOfFirst = Number(first.matches(/^interval .* at (\d+)/).at(-1));
+  assert(Number(await second.waitFor(/^interval .* at (\d+)/)) - lastOfFirst >= 990, 'an interval was cut short');
   assert.match(second.lines.join('\n'), /skipped the runs of Jobs.atStart/);
 }

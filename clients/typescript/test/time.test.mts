@@ -5,7 +5,7 @@ import { once } from 'node:events';
 import { it } from 'node:test';
 import { type Leadership, lead, resume } from 'tenure';
 import { MemoryStore } from 'tenure/testing';
-import { candidate, LONG, node, until } from './support.mjs';
+import { candidate, LONG_TTL_MS, node, until } from './support.mjs';
 
 const block = (ms: number) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 
@@ -14,8 +14,8 @@ it('a body is told to stop while time is left, and starts again under its token'
   const a = candidate(t, 'e', { store, ttlMs: 5000 });
   const first = await a.run(0);
   store.stall();
-  const left = await new Promise<number>((told) => {
-    first.signal.addEventListener('abort', () => told(first.remainingMs()));
+  const left = await new Promise<number>((resolve) => {
+    first.signal.addEventListener('abort', () => resolve(first.remainingMs()));
   });
   assert(left > 0 && left <= 1000, `${left}`);
   assert.equal(first.signal.reason.reason, 'time_short');
@@ -29,7 +29,7 @@ it('a deadline that passed unseen is not undone by a renewal', async (t) => {
   const a = candidate(t, 'e', { store, ttlMs: 1000 });
   const first = await a.run(0);
   block(1100);
-  await until('the warning of a slow body', () => a.logged.some((it) => /still runs/.test(it)));
+  await until('the warning of a slow body', () => a.logged.some((line) => /still runs/.test(line)));
   assert.equal(first.remainingMs(), 0);
 });
 
@@ -38,15 +38,15 @@ const loops = {
   'signal.aborted': ({ signal }: Leadership) => !signal.aborted,
   'signal.throwIfAborted': ({ signal }: Leadership) => signal.throwIfAborted() === undefined,
 };
-for (const [name, goesOn] of Object.entries(loops)) {
-  it(`a loop that never waits and asks ${name} is stopped, told why, and keeps its token`, async (t) => {
+for (const [name, shouldContinue] of Object.entries(loops)) {
+  it(`a loop that never waits and asks ${name} is stopped with a logged reason, and keeps its token`, async (t) => {
     const { url } = await node(t);
     const [tokens, logged] = [[] as bigint[], [] as string[]];
     const body = async (leadership: Leadership) => {
       if (tokens.push(leadership.token) > 1) return;
-      for (let step = 0; goesOn(leadership); step += 1) await (step < 100 ? block(50) : process.exit(9));
+      for (let step = 0; shouldContinue(leadership); step += 1) await (step < 100 ? block(50) : process.exit(9));
     };
-    await lead('e', body, { url, ttlMs: 2000, log: (it) => logged.push(it) });
+    await lead('e', body, { url, ttlMs: 2000, log: (line) => logged.push(line) });
     assert.equal(tokens[1], tokens[0]);
     assert.match(logged.join(), /event loop was blocked/);
   });
@@ -87,9 +87,9 @@ it('resume waits out a stall, and ends at a hand-over', async () => {
 
 it('a sleep of the machine ends the leadership, also after the wall clock was set back', async (t) => {
   const first = await candidate(t, 'e', { store: new MemoryStore() }).run(0);
-  const [wall, moved] = [Date.now, { ms: -10 * LONG }];
+  const [wall, moved] = [Date.now, { ms: -10 * LONG_TTL_MS }];
   t.mock.method(Date, 'now', () => wall() + moved.ms);
-  assert(first.check() && first.remainingMs() <= LONG);
-  moved.ms += LONG;
+  assert(first.check() && first.remainingMs() <= LONG_TTL_MS);
+  moved.ms += LONG_TTL_MS;
   assert.deepEqual([first.check(), first.remainingMs()], [false, 0]);
 });

@@ -27,15 +27,15 @@ const origin = (() => {
   }
 })();
 const nanos = () => origin + process.hrtime.bigint();
-const say = (word: string, token = 0n, at = nanos()) => writeSync(1, `${word} ${token} ${at}\n`);
+const emit = (word: string, token = 0n, at = nanos()) => writeSync(1, `${word} ${token} ${at}\n`);
 
 async function body({ token, signal, check }: Leadership): Promise<void> {
-  say('elected', token);
+  emit('elected', token);
   try {
     for (let step = 1; step <= (number(values.steps) ?? Number.POSITIVE_INFINITY); step += 1) {
       const at = nanos();
       if (!check()) return;
-      if (count === undefined) say('work', token, at);
+      if (count === undefined) emit('work', token, at);
       if (step === 3 && busyMs !== undefined) {
         Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, busyMs);
         busyMs = undefined;
@@ -43,7 +43,7 @@ async function body({ token, signal, check }: Leadership): Promise<void> {
       await sleep(number(values['step-ms']) ?? 50, undefined, values.rude ? {} : { signal });
     }
   } finally {
-    say('over', token);
+    emit('over', token);
   }
 }
 
@@ -53,7 +53,7 @@ if (values.kill || values.fork) {
 }
 const stop = new AbortController();
 process.on('SIGTERM', () => stop.abort());
-say('started');
+emit('started');
 const options = {
   id: values.id,
   ttlMs: number(values['ttl-ms']),
@@ -63,12 +63,12 @@ const options = {
 try {
   if (values.try || values.slot !== undefined) {
     const { status } = await tryLead(election, body, { ...options, slot: values.slot });
-    if (status === 'skipped') say('skipped');
+    if (status === 'skipped') emit('skipped');
   } else {
     const names = count === undefined ? [election] : Array.from({ length: count }, (_, at) => `${election}-${at}`);
     await Promise.all(names.map((name) => lead(name, body, options)));
   }
-  say('left');
+  emit('left');
 } catch (error) {
   console.error((error as Error).message);
   process.exitCode = 1;

@@ -11,7 +11,7 @@ ELECTION = os.environ["ELECTION"]
 OPTIONS: dict[str, Any] = {"ttl": 3, "hang": 3}
 
 
-def say(word: str, token: int = 0, nanos: int = 0) -> None:
+def emit(word: str, token: int = 0, nanos: int = 0) -> None:
     os.write(1, f"{word} {token} {nanos or time.time_ns()}\n".encode())
 
 
@@ -19,14 +19,14 @@ def freeze_if_asked() -> None:
     """Lets a test freeze this process at the worst moment."""
     if os.path.exists("freeze"):
         os.remove("freeze")
-        say("freezes")
+        emit("freezes")
         signal.raise_signal(signal.SIGSTOP)
 
 
 def step(leadership: tenure.Leadership) -> bool:
     now = time.time_ns()
     if leads := leadership.check():
-        say("work", leadership.token, now)
+        emit("work", leadership.token, now)
     return leads
 
 
@@ -34,4 +34,4 @@ def body(leadership: tenure.Leadership) -> None:
     while step(leadership):
         leadership.sleep(0.1)
     time.sleep(0.3)
-    say("over", leadership.token)
+    emit("over", leadership.token)

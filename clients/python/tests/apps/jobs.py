@@ -21,9 +21,9 @@ def first() -> None:
 
 def second() -> None:
     token = tenure.apscheduler.leadership().token
-    common.say("work", token)
+    common.emit("work", token)
     time.sleep(0.3)
-    common.say("over", token)
+    common.emit("over", token)
 
 
 async def first_async() -> None:
@@ -32,17 +32,17 @@ async def first_async() -> None:
 
 async def second_async() -> None:
     token = tenure.apscheduler.leadership().token
-    common.say("work", token)
+    common.emit("work", token)
     try:
         await asyncio.sleep(0.3)
     finally:
         await asyncio.sleep(0.1)
-        common.say("over", token)
+        common.emit("over", token)
 
 
 def executed(event: Any) -> None:
     if event.job_id == "2":
-        common.say("ran", int(event.scheduled_run_time.timestamp()))
+        common.emit("ran", int(event.scheduled_run_time.timestamp()))
 
 
 def scheduler_with(*jobs: object, **options: Any) -> Any:

@@ -23,12 +23,12 @@ def when_ready(_server: object) -> None:
 
 
 def post_fork(_server: object, _worker: object) -> None:
-    common.say("inherits", int(masters.get().check()))
+    common.emit("inherits", int(masters.get().check()))
     campaign.start(lead_as_worker)
 
 
 def lead_as_worker(leadership: tenure.Leadership) -> None:
-    common.say("pid", os.getpid())
+    common.emit("pid", os.getpid())
     common.body(leadership)
 
 

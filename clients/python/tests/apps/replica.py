@@ -20,7 +20,7 @@ class TickPrinter(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         if str(record.msg).startswith("Running job"):
             due = next(arg for arg in record.args or () if isinstance(arg, datetime))
-            common.say("tick", round(due.timestamp() * 1000))
+            common.emit("tick", round(due.timestamp() * 1000))
 
 
 def missed(event: Any) -> None:

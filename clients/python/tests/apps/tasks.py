@@ -23,7 +23,7 @@ app.conf.update(
 
 
 def sent(sender: str, **_: Any) -> None:
-    common.say(sender)
+    common.emit(sender)
 
 
 signals.before_task_publish.connect(sent)

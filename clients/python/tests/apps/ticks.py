@@ -29,7 +29,7 @@ class File(beat.PersistentScheduler):  # type: ignore[misc]
 
 def sent(**_: Any) -> None:
     tick = reserved[0].last_run_at.timestamp() if reserved else time.time()
-    common.say("tick", round(tick * 1000))
+    common.emit("tick", round(tick * 1000))
 
 
 signals.after_task_publish.connect(sent)

@@ -15,7 +15,7 @@ async def body(leadership: tenure.Leadership) -> None:
             await asyncio.sleep(0.1)
     finally:
         await asyncio.sleep(0.3)
-        common.say("over", leadership.token)
+        common.emit("over", leadership.token)
 
 
 campaign = tenure.campaign(common.ELECTION, **common.OPTIONS)

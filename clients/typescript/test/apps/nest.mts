@@ -1,4 +1,4 @@
-/** A Nest application with a job each second, and one that takes until its input says so. */
+/** A Nest application with a job each second, and one that runs until a line arrives on stdin. */
 
 import { once } from 'node:events';
 import { Injectable, Module } from '@nestjs/common';
@@ -19,7 +19,7 @@ class Jobs {
     console.log(`cron ${this.tenure.leadership.token} at ${new Date().toISOString()}`);
   }
 
-  /** The decorators stand in the other order here. */
+  /** The decorators are in the opposite order here. */
   @LeaderOnly()
   @Interval(50)
   async often() {

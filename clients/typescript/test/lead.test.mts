@@ -1,33 +1,33 @@
-/** What holds at a node must hold at the test double, so these tests run at both. */
+/** These tests run at a node and at the test double, which must behave alike. */
 
 import assert from 'node:assert/strict';
 import { describe, it, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type Leadership, lead, leader, observe, tryLead } from 'tenure';
 import { MemoryStore } from 'tenure/testing';
-import { candidate, LONG, node, operate, queued, until } from './support.mjs';
+import { candidate, LONG_TTL_MS, node, operate, queued, until } from './support.mjs';
 
 const E = 'eu/jobs';
 /** Long enough for a release that came too early to show. */
-const WHILE_MS = 300;
+const SETTLE_MS = 300;
 
-const places = {
+const backends = {
   async 'a node'(t: TestContext) {
     const { url } = await node(t);
     const operator = (verb: string, to?: string) => operate(url, E, verb, { to });
-    return { at: { url, ttlMs: LONG }, operator, waits: () => queued(url, E) };
+    return { at: { url, ttlMs: LONG_TTL_MS }, operator, waits: () => queued(url, E) };
   },
   async 'the memory store'(_: TestContext) {
     const store = new MemoryStore();
     const operator = async (verb: 'transfer' | 'evict' | 'pause' | 'resume', to?: string) => store[verb](E, to);
-    return { at: { store, ttlMs: LONG }, operator, waits: () => sleep(1) };
+    return { at: { store, ttlMs: LONG_TTL_MS }, operator, waits: () => sleep(1) };
   },
 };
 
-for (const [name, place] of Object.entries(places)) {
+for (const [name, backend] of Object.entries(backends)) {
   describe(`at ${name}`, { concurrency: 4 }, () => {
     it('a body that ends by itself gives its result or its error, and is released', async (t) => {
-      const { at } = await place(t);
+      const { at } = await backend(t);
       const first = await lead(E, (leadership) => (leadership.check() ? leadership : undefined), at);
       assert.equal(first?.check(), false);
       assert.equal(first.remainingMs(), 0);
@@ -37,14 +37,14 @@ for (const [name, place] of Object.entries(places)) {
     });
 
     it('leadership is released only after the body has returned', async (t) => {
-      const { at, waits } = await place(t);
+      const { at, waits } = await backend(t);
       const a = candidate(t, E, at);
       const first = await a.run(0);
       const b = candidate(t, E, at);
       await waits();
       a.stop();
       assert.equal(first.signal.reason.reason, 'application');
-      await sleep(WHILE_MS);
+      await sleep(SETTLE_MS);
       assert.deepEqual([first.check(), first.remainingMs() > 0, b.runs.length], [false, true, 0]);
       assert.equal(await a.leave(), undefined);
       assert((await b.run(0)).token > first.token);
@@ -52,7 +52,7 @@ for (const [name, place] of Object.entries(places)) {
     });
 
     it('a candidate that waits can leave', async (t) => {
-      const { at, waits } = await place(t);
+      const { at, waits } = await backend(t);
       await candidate(t, E, at).run(0);
       const b = candidate(t, E, at);
       await waits();
@@ -61,14 +61,14 @@ for (const [name, place] of Object.entries(places)) {
     });
 
     it('after a hand-over it contends again', async (t) => {
-      const { at, operator, waits } = await place(t);
+      const { at, operator, waits } = await backend(t);
       const a = candidate(t, E, at);
       const first = await a.run(0);
       const b = candidate(t, E, { ...at, id: 'b' });
       await waits();
       await operator('transfer', 'b');
       await until('the stop', () => first.signal.aborted);
-      await sleep(WHILE_MS);
+      await sleep(SETTLE_MS);
       assert.deepEqual([first.signal.reason.reason, b.runs.length], ['hand_over', 0]);
       a.finish();
       const second = await b.run(0);
@@ -77,7 +77,7 @@ for (const [name, place] of Object.entries(places)) {
     });
 
     it('an eviction ends the leadership at once, and a pause holds the next one back', async (t) => {
-      const { at, operator } = await place(t);
+      const { at, operator } = await backend(t);
       const a = candidate(t, E, { ...at, ttlMs: 10_000 });
       const first = await a.run(0);
       await operator('pause');
@@ -85,42 +85,42 @@ for (const [name, place] of Object.entries(places)) {
       await until('the stop', () => first.signal.aborted);
       assert.deepEqual([first.signal.reason.reason, first.check(), first.remainingMs()], ['lost', false, 0]);
       a.finish();
-      await sleep(WHILE_MS);
+      await sleep(SETTLE_MS);
       assert.equal(a.runs.length, 1);
       await operator('resume');
       assert((await a.run(1)).token > first.token);
     });
 
     it('an attempt is skipped while another one leads, unless it waits', async (t) => {
-      const { at, waits } = await place(t);
+      const { at, waits } = await backend(t);
       const a = candidate(t, E, at);
       await a.run(0);
       assert.deepEqual(await tryLead(E, () => assert.fail(), at), { status: 'skipped' });
-      const patient = tryLead(E, () => 7, { ...at, waitMs: LONG });
+      const waiting = tryLead(E, () => 7, { ...at, waitMs: LONG_TTL_MS });
       await waits();
       await a.leave();
-      assert.deepEqual(await patient, { status: 'finished', value: 7 });
+      assert.deepEqual(await waiting, { status: 'finished', value: 7 });
     });
 
-    it('a slot has one turn, and none after a later one', async (t) => {
-      const { at } = await place(t);
+    it('a slot runs once, and not after a later one', async (t) => {
+      const { at } = await backend(t);
       const turns = [];
       for (const slot of ['b +&', 'b +&', 'a', 'c']) {
-        turns.push((await tryLead(E, () => {}, { ...at, slot, waitMs: LONG })).status);
+        turns.push((await tryLead(E, () => {}, { ...at, slot, waitMs: LONG_TTL_MS })).status);
       }
       assert.deepEqual(turns, ['finished', 'skipped', 'skipped', 'finished']);
     });
 
-    it('observers hear who leads, until their signal is aborted', async (t) => {
-      const { at } = await place(t);
+    it('observers see who leads, until their signal is aborted', async (t) => {
+      const { at } = await backend(t);
       const stop = new AbortController();
       const events = observe(E, { ...at, signal: stop.signal });
       assert.equal((await events.next()).value?.view, 'vacant');
       const value = '{"token": 1} \\ "token":2 é';
       const { token } = await candidate(t, E, { ...at, id: 'a', value }).run(0);
-      const heard = await until('a leader', async () => (await events.next()).value?.leader);
-      for (const told of [heard, await leader(E, at)]) {
-        assert.deepEqual([told?.id, told?.value, told?.token], ['a', value, token]);
+      const observed = await until('a leader', async () => (await events.next()).value?.leader);
+      for (const result of [observed, await leader(E, at)]) {
+        assert.deepEqual([result?.id, result?.value, result?.token], ['a', value, token]);
       }
       setImmediate(() => stop.abort());
       for await (const event of events) assert.equal(event.view, 'led');
@@ -133,8 +133,8 @@ it('an error after the stop is logged, and the campaign goes on', async () => {
   const body = async ({ token, signal }: Leadership) => {
     if (token > 1n) return 'again';
     store.evict(E);
-    await sleep(LONG, null, { signal }).catch(() => assert.fail('fenced off'));
+    await sleep(LONG_TTL_MS, null, { signal }).catch(() => assert.fail('fenced off'));
   };
-  assert.equal(await lead(E, body, { store, log: (it) => logged.push(it) }), 'again');
+  assert.equal(await lead(E, body, { store, log: (line) => logged.push(line) }), 'again');
   assert.match(logged.join(), /failed after it was told to stop: fenced off/);
 });
