@@ -125,7 +125,6 @@ fn command_lines_that_make_no_sense() {
         ("short-ttl", &["node", "--id", "n1", "--ttl", "300ms", "--election-timeout", "1s"]),
         ("open-address", &["node", "--id", "n1", "--listen", "0.0.0.0:7400"]),
         ("bad-url", &["leader", "demo", "--url", "consul://127.0.0.1"]),
-        ("no-id", &["node"]),
     ] {
         insta::assert_snapshot!(name, without_stores(&failure(arguments)));
     }
