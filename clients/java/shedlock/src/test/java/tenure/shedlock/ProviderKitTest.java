@@ -12,6 +12,7 @@ import net.javacrumbs.shedlock.test.support.AbstractExtensibleLockProviderIntegr
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
 import tenure.Client;
 import tenure.Options;
@@ -21,6 +22,7 @@ import tenure.support.Node;
  * ShedLock's own tests for providers. Thirteen run unchanged. The other two expect that {@code lockAtMostFor} takes
  * the lock from a live task, which ShedLock does not demand, so they assert the opposite here.
  */
+@Timeout(600) // The fuzz test takes 710 locks, which is slow on a busy machine.
 class ProviderKitTest extends AbstractExtensibleLockProviderIntegrationTest {
     private static Node node;
     private static Client client;
