@@ -20,6 +20,7 @@ use tenure_core::{
 use tenure_testkit::{
     PATIENCE, assert_safe,
     candidate::Candidate,
+    proxy::Proxy,
     servers::{ZooKeeper, free_port},
     suite::{
         Store, a_silent_store_has_no_known_leader, conforms, never_two_leaders_through,
@@ -87,6 +88,26 @@ async fn one_server_conforms() {
     // The client library reconnects, with a backoff, after a quarter of the session in silence. So a
     // pause of the JVM, which `steadily` does not see, can cost a lease of a second at 450 ms.
     conforms(&store(&zookeeper, TTL * 2), program()).await;
+}
+
+/// Regression: reading many elections took a round trip for each, and timed out on a slow server.
+#[tokio::test]
+async fn many_elections_are_read_in_a_few_round_trips() {
+    let dir = tempfile::tempdir().unwrap();
+    let zookeeper = start(dir.path(), 1);
+    let ttl = TTL * 4;
+    let holder = Elector::builder().ttl(ttl).connect(&zookeeper.url()).await.unwrap();
+    let mut held = Vec::new();
+    for number in 0..50 {
+        let mut campaign = holder.campaign(&format!("e{number}"), "c").start().unwrap();
+        held.push((campaign.elected().await.unwrap(), campaign));
+    }
+    let proxy = Proxy::before(zookeeper.port()).unwrap();
+    let url = proxy.url(&zookeeper.url(), zookeeper.port());
+    let reader = Elector::builder().ttl(ttl).connect(&url).await.unwrap();
+    // Fifty round trips then take longer than the timeout of 3.6 s.
+    proxy.slow(Duration::from_millis(40));
+    assert_eq!(reader.elections("e").await.unwrap().len(), 50);
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 //! **No herd.** A candidate watches only the node before its own. An observer watches the
 //! leader's node, or the list of candidates while there is none.
 
+use futures_util::future::try_join_all;
 use tenure_core::{
     ElectionName, Revision, SessionId, Token, WallTime,
     backend::{Bid, Holding, Record, StoreError},
@@ -161,11 +162,12 @@ impl ZooKeeper {
             // All are asked before the first is answered.
             let asked: Vec<_> = parents.iter().map(|parent| client.get_children(parent)).collect();
             sync.await?;
-            let mut holdings = Vec::new();
-            for (election, children) in elections.iter().zip(asked) {
-                holdings.push(self.read(&client, election, children.await).await?);
-            }
-            Ok(holdings)
+            // So are the leaders' nodes: one round trip for each would not fit into the timeout.
+            let client = &client;
+            let reads = elections.iter().zip(asked).map(|(election, children)| async move {
+                self.read(client, election, children.await).await
+            });
+            try_join_all(reads.collect::<Vec<_>>()).await
         })
     }
 
