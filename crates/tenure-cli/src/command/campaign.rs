@@ -9,7 +9,7 @@ use std::{
 
 use clap::{Args, ValueEnum};
 use serde::Serialize;
-use tenure::{Campaign, Elector, Error, Leadership};
+use tenure::{Campaign, Elector, Error, EventKind, Leadership};
 use tenure_command::{
     args,
     error::{Exit, Outcome},
@@ -382,7 +382,10 @@ impl Runner {
             if let Some(position) = campaign.position() {
                 let rival = !self.queue && is_led(elector, &self.args.election).await;
                 self.tell(&Event::Waiting { position, rival })?;
-                return Ok(campaign.elected().await);
+                return tokio::select! {
+                    elected = campaign.elected() => Ok(elected),
+                    Err(failure) = self.report_outages(elector, position) => Err(failure),
+                };
             }
             if !told && begun.elapsed() >= SILENT {
                 told = true;
@@ -390,6 +393,25 @@ impl Runner {
                 self.tell(&Event::Unanswered { reason })?;
             }
         }
+    }
+
+    /// Reports when an external store stops responding to a waiting candidate, and when it is back.
+    async fn report_outages(&self, elector: &Elector, position: u32) -> Outcome<()> {
+        if elector.client().is_some() {
+            return Ok(());
+        }
+        let mut events = elector.events();
+        while let Some(event) = events.next().await {
+            match event.kind {
+                EventKind::Unanswered { why } => self.tell(&Event::Unanswered { reason: why })?,
+                EventKind::Answered => {
+                    let rival = !self.queue && is_led(elector, &self.args.election).await;
+                    self.tell(&Event::Waiting { position, rival })?;
+                }
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     /// One leadership; with an exit, the process ends after it.

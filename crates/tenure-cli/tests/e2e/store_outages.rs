@@ -26,8 +26,8 @@ fn no_command_is_ready_while_its_store_is_frozen() {
     let url = format!("{}?longest=2s", redis.url());
     let journal = Arc::<Journal>::default();
     let commands = [
-        ("campaign", "campaign web --ttl 2s --id a --http ADDRESS"),
-        ("run", "run web --ttl 2s --forever --id b --http ADDRESS -- sleep 600"),
+        ("run", "run web --ttl 2s --forever --id a --http ADDRESS -- sleep 600"),
+        ("campaign", "campaign web --ttl 2s --id b --json --http ADDRESS"),
         ("listen", "run web --ttl 2s --forever --id c --listen ADDRESS -- sleep 600"),
         ("agent", "agent --http ADDRESS"),
     ];
@@ -37,7 +37,11 @@ fn no_command_is_ready_while_its_store_is_frozen() {
         command.args(words.replace("ADDRESS", &address).split(' ')).env("TENURE_URL", &url);
         let process = Process::start(name, command, &dir.path().join(name), &journal);
         crate::kubernetes::until("a port", || TcpStream::connect(&address).is_ok());
-        (name, Web::at(&format!("http://{address}")), process)
+        let web = Web::at(&format!("http://{address}"));
+        if name == "run" {
+            web.becomes("/leader", 200);
+        }
+        (name, web, process)
     });
     let all_become = |status, store_up| {
         std::thread::scope(|scope| {
@@ -56,7 +60,12 @@ fn no_command_is_ready_while_its_store_is_frozen() {
         });
     };
     all_become(200, 1);
+    let waiter_says = |event: &str| {
+        journal.wait(0, event, |line| line.node == "campaign" && line.event == event);
+    };
+    waiter_says("waiting");
     redis.signal(Signal::STOP);
+    waiter_says("unanswered");
     all_become(503, 0);
     for (name, web, _) in &started[..2] {
         assert_eq!(web.get("/readyz").status, 503, "{name}");
