@@ -23,8 +23,9 @@ fn start_cron(site: &mut Site, dir: &Path, host: usize) {
             dir = dir.display(),
         )
     };
-    let table =
-        ["MAILTO=\"\"\n".into(), line("retried", "--attempts 2"), line("once", "")].concat();
+    // Cron clears the environment, and the real home directory would remember an earlier cluster.
+    let settings = format!("MAILTO=\"\"\nXDG_STATE_HOME={}/state{host}\n", dir.display());
+    let table = [settings, line("retried", "--attempts 2"), line("once", "")].concat();
     fs::write(dir.join(format!("crontab{host}")), table).unwrap();
     let script = format!(
         "for dir in /run /etc/cron.d /var/spool/cron/crontabs; do mount -t tmpfs none $dir; done\n\
