@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import ctypes
 import queue
 import sqlite3
@@ -14,11 +15,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from apscheduler.events import EVENT_JOB_SUBMITTED
 from apscheduler.executors.pool import ProcessPoolExecutor, ThreadPoolExecutor
 from support import LONG_TTL, TIMEOUT, until
 
 import tenure
-from tenure.apscheduler import BackgroundScheduler, leadership
+from tenure.apscheduler import AsyncIOScheduler, BackgroundScheduler, leadership
 
 runs: queue.Queue[tuple[object, int]] = queue.Queue()
 
@@ -217,3 +219,23 @@ def test_a_job_that_shuts_its_scheduler_down_does_not_wait_for_itself(replicas: 
     scheduler.add_job(job)
     next_run()
     until("the release", lambda: leader_id() is None)
+
+
+def test_a_job_that_is_cancelled_before_it_starts_does_not_block_the_release(
+    replicas: Replicas, caplog: pytest.LogCaptureFixture
+) -> None:
+    def cancel_all_tasks(_event: object) -> None:
+        for task in asyncio.all_tasks():
+            task.cancel()
+
+    async def main() -> None:
+        scheduler = AsyncIOScheduler(tenure.campaign("jobs", ttl=LONG_TTL), timezone="UTC")
+        scheduler.add_listener(cancel_all_tasks, EVENT_JOB_SUBMITTED)
+        scheduler.add_job(asyncio.sleep, args=[0], misfire_grace_time=None)
+        scheduler.start()
+        with suppress(asyncio.CancelledError):
+            await asyncio.Event().wait()
+        await scheduler.aclose()
+
+    asyncio.run(main())
+    assert leader_id() is None and 'skipping job "sleep"' in caplog.text

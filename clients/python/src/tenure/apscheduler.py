@@ -11,6 +11,7 @@ import asyncio
 import collections
 import contextlib
 import contextvars
+import inspect
 import logging
 import math
 import random
@@ -389,6 +390,8 @@ class _Scheduler(base.BaseScheduler):  # type: ignore[misc]
         # Once another process may lead, moving a job back could repeat that process's runs.
         if not (tenure.is_exclusive() or (submission.is_final and not submission.unsaved)):
             return submission.drop("leadership was lost before it started")
+        if tenure.ending and not submission.shared:
+            return submission.drop("this process is no longer the leader")
         if not (times := submission.take_pending()):
             return None
         try:
@@ -489,6 +492,10 @@ class AsyncIOScheduler(_Scheduler, asyncio_scheduler.AsyncIOScheduler):  # type:
                 break
             tenure.leadership = resumed
         tenure.ending = True
+        for submission in tenure.submissions.copy():
+            # The end of asyncio.run cancels tasks before they start, so do not wait for those.
+            if inspect.iscoroutinefunction(submission.job.func) and not submission.shared:
+                submission.drop("this process is no longer the leader")
         self._wake()
         while self._is_busy(tenure):
             with contextlib.suppress(asyncio.CancelledError):
