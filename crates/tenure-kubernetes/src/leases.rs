@@ -41,8 +41,8 @@ pub(crate) struct Case {
     pub(crate) judge: Mutex<Judge<Document>>,
     /// When the latest renewal was sent, until one has a response.
     renewing: watch::Sender<Option<Instant>>,
-    /// The version that the latest renewal wrote, if it succeeded.
-    renewed: watch::Sender<Option<u64>>,
+    /// The version that the latest renewal wrote and when that was sent, if it succeeded.
+    renewed: watch::Sender<Option<(u64, Instant)>>,
 }
 
 #[derive(Debug)]
@@ -108,10 +108,12 @@ impl Leases {
         let contends = matches!(wish, Wish::Acquire(_));
         let renews = matches!(wish, Wish::Renew(..));
         let mut errand = Errand::from(wish);
+        let begun = Instant::now();
         loop {
             if renews {
-                case.wait_for_renewal(self.ttl.get() / 6).await;
+                case.wait_for_renewal(begun, self.ttl.get() / 6).await;
             }
+            let sent = Instant::now();
             let next = errand.next(&lock(&case.judge), clock::moment());
             let reply = match next {
                 Move::End(verdict) => return verdict,
@@ -121,7 +123,7 @@ impl Leases {
                     self.write(case, Method::POST, &self.path(), &new).await?
                 }
                 Move::Write(before, edit) if renews => {
-                    case.renewing.send_replace(Some(Instant::now()));
+                    case.renewing.send_replace(Some(sent));
                     tokio::select! {
                         biased;
                         reply = self.change(case, &before, &edit) => {
@@ -138,7 +140,7 @@ impl Leases {
             let (mut judge, now) = (lock(&case.judge), clock::moment());
             let before = judge.holding(now).revision;
             let written = match &reply {
-                Reply::Written(lease) => Some(lease.version),
+                Reply::Written(lease) => Some((lease.version, sent)),
                 Reply::Read(_) | Reply::Conflict => None,
             };
             errand.heard(&mut judge, reply, now);
@@ -246,9 +248,10 @@ impl Leases {
 impl Case {
     /// Waits for the renewal in flight, since a second write of the same version must conflict with
     /// it. But its connection may be dead, so after `hedge_delay` one more is sent all the same.
-    async fn wait_for_renewal(&self, hedge_delay: Duration) {
+    /// A write that was sent after `asked` and has succeeded ends the wait: it serves the caller too.
+    async fn wait_for_renewal(&self, asked: Instant, hedge_delay: Duration) {
         let mut renewing = self.renewing.subscribe();
-        loop {
+        while self.renewed.borrow().is_none_or(|(_, sent)| sent <= asked) {
             let sent = *renewing.borrow_and_update();
             let Some(hedge_at) =
                 sent.map(|sent| sent + hedge_delay).filter(|at| *at > Instant::now())
@@ -265,7 +268,9 @@ impl Case {
         let base = object::version(before);
         let mut renewed = self.renewed.subscribe();
         // Only what comes from now on counts: after a restore of etcd, older versions are higher.
-        while renewed.changed().await.is_ok() && *renewed.borrow_and_update() <= base {}
+        while renewed.changed().await.is_ok()
+            && renewed.borrow_and_update().map(|(version, _)| version) <= base
+        {}
     }
 
     fn meaning(
