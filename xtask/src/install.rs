@@ -135,6 +135,9 @@ const SERVERS: &[(&str, &str, &str)] = &[
     ("dropbear", "dropbear-bin", "those machines answer scp with it"),
     ("/usr/lib/sftp-server", "openssh-sftp-server", "dropbear receives files with it"),
     ("tinyproxy", "tinyproxy-bin", "the tests reach Kubernetes through it"),
+    ("podman", "podman", "the recipes for containers run on it"),
+    ("crun", "crun", "Podman starts containers with it"),
+    ("/usr/share/doc/busybox-static/copyright", "busybox-static", "the test image consists of it"),
     ("sidekiq", "ruby-sidekiq", "a recipe gives it its jobs"),
 ];
 
@@ -154,6 +157,7 @@ pub fn servers() -> Outcome {
     node_packages()?;
     go_program()?;
     kubernetes::api_server()?;
+    kubernetes::deployment_tools()?;
     kubernetes::client_go()
 }
 

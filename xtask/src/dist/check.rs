@@ -114,8 +114,9 @@ for name in sys.argv[1:]:
             judge.validate(part, version, strict=True)";
     let modules = install::kubernetes()?;
     println!("==> the files for Kubernetes, by its schemas");
-    let files = ["quorum.yaml", "worker.yaml", "recover.yaml", "lease.yaml", "sidecar.yaml"];
-    let files = files.map(|file| install::workspace().join("packaging/kubernetes").join(file));
+    let files = ["quorum", "worker", "recover", "lease", "sidecar", "init-container", "cronjob"];
+    let files =
+        files.map(|file| install::workspace().join(format!("packaging/kubernetes/{file}.yaml")));
     ran(Command::new("python3").env("PYTHONPATH", modules).args(["-c", JUDGE]).args(files))
 }
 

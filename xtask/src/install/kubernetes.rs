@@ -1,4 +1,4 @@
-//! A real API server of Kubernetes, and a real candidate of client-go, beside the other servers.
+//! Installs the Kubernetes API server, Helm and Compose, and builds a client-go candidate.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -9,38 +9,49 @@ use super::{OTHERS, find, workspace};
 use crate::failure::{Failure, Outcome};
 
 pub(super) const VERSION: &str = "1.34.3";
-const PROGRAMS: [&str; 2] = ["kube-apiserver", "kubectl"];
 
-/// Debian has no API server, and to build one takes eleven minutes: it comes from conda-forge.
+/// Debian has no API server, and building one takes eleven minutes.
 pub(super) fn api_server() -> Outcome {
-    let dir = workspace().join(OTHERS.dir).join(format!("kubernetes-{VERSION}"));
-    let is_there = || PROGRAMS.iter().all(|program| dir.join("bin").join(program).is_file());
-    if is_there() {
+    let packages = ["server", "client"].map(|part| format!("kubernetes-{part}={VERSION}"));
+    from_conda_forge(&format!("kubernetes-{VERSION}"), &packages, &["kube-apiserver", "kubectl"])
+}
+
+/// The tests check the Helm chart and the Compose file with these.
+pub(super) fn deployment_tools() -> Outcome {
+    let packages = ["kubernetes-helm=4.2.0", "docker-compose=5.5.1"].map(String::from);
+    from_conda_forge("deployment", &packages, &["helm", "docker-compose"])
+}
+
+/// Installs packages beside the other servers. Without micromamba, links to programs on the `PATH`.
+fn from_conda_forge(name: &str, packages: &[String], programs: &[&str]) -> Outcome {
+    let dir = workspace().join(OTHERS.dir).join(name);
+    let is_installed = || programs.iter().all(|program| dir.join("bin").join(program).is_file());
+    if is_installed() {
         return Ok(());
     }
-    // What an attempt has left that went wrong.
+    // A failed attempt may have left files.
     let _ = fs::remove_dir_all(&dir);
-    let why = if let Some(micromamba) = find("micromamba") {
-        println!("    installing {}: the tests hold elections on it", dir.display());
+    let reason = if let Some(micromamba) = find("micromamba") {
+        println!("    installing {} for the tests", dir.display());
         let mut create = Command::new(micromamba);
         create.args(["create", "--yes", "--quiet", "--override-channels", "-c", "conda-forge"]);
-        create.args(["server", "client"].map(|part| format!("kubernetes-{part}={VERSION}")));
-        let _ = create.arg("--prefix").arg(&dir).stdin(Stdio::null()).status();
+        let _ = create.args(packages).arg("--prefix").arg(&dir).stdin(Stdio::null()).status();
         "micromamba failed; see above"
     } else {
         let _ = fs::create_dir_all(dir.join("bin"));
-        for (program, found) in PROGRAMS.iter().filter_map(|it| Some((it, find(it)?))) {
-            let _ = symlink(found, dir.join("bin").join(program));
+        for program in programs {
+            let _ = find(program).map(|found| symlink(found, dir.join("bin").join(program)));
         }
-        "micromamba is not on the PATH, and neither are kube-apiserver and kubectl"
+        "neither micromamba nor these programs are on the PATH"
     };
-    if is_there() {
+    if is_installed() {
         return Ok(());
     }
+    let programs = programs.join(" and ");
     Err(Failure::new(
-        "the API server of Kubernetes cannot be installed (the tests hold elections on it)",
-        why,
-        "install micromamba, or put kube-apiserver and kubectl 1.34 on the PATH; then try again",
+        format!("cannot install {programs}, which the tests need"),
+        reason,
+        format!("install micromamba, or put {programs} on the PATH; then try again"),
     ))
 }
 

@@ -24,14 +24,14 @@ const GROUPS: [(&str, &str); 6] = [
     ("Operate elections", "resign transfer evict unban pause resume forget config"),
     ("Run a cluster", "dev node cluster certs doctor"),
     ("Learn", "explain lab"),
-    ("Other", "completions man version"),
+    ("Other", "install completions man version"),
 ];
 
 /// The global options that belong into the help of a command, and of the commands below it.
 fn global_options(path: &str) -> &'static str {
     let words: Vec<_> = path.split(' ').skip(1).collect();
     match words[..] {
-        ["completions" | "man"] | ["fence"] | ["fence", "verify" | "sql" | "redis"] => "",
+        ["completions" | "install" | "man"] | ["fence"] | ["fence", "verify" | "sql" | "redis"] => "",
         ["certs" | "explain" | "lab" | "version", ..] => "json",
         ["dev", ..] => "dir json",
         ["node"] | ["cluster", "backup" | "inspect" | "recover" | "restore"] => "certs json",

@@ -16,6 +16,7 @@ pub(crate) mod fence;
 pub(crate) mod forget;
 mod held;
 pub(crate) mod history;
+pub(crate) mod install;
 pub(crate) mod jobs;
 pub(crate) mod lab;
 pub(crate) mod leader;
@@ -73,6 +74,7 @@ pub(crate) enum Command {
     Doctor(doctor::DoctorArgs),
     Explain(explain::ExplainArgs),
     Lab(lab::LabArgs),
+    Install(install::InstallArgs),
     Completions(completions::CompletionsArgs),
     Man(man::ManArgs),
     Version(version::VersionArgs),
@@ -134,6 +136,7 @@ pub(crate) fn run(command: Command, global: &Global, tree: fn() -> clap::Command
         Command::Doctor(args) => block_on(doctor::run(&args, global, output)),
         Command::Explain(args) => explain::run(&args, output),
         Command::Lab(args) => lab::run(args, output),
+        Command::Install(args) => install::run(&args, output),
         Command::Completions(args) => completions::run(&args, tree()),
         Command::Man(args) => man::run(&args, tree(), output),
         Command::Version(args) => version::run(&args, output),

@@ -1,5 +1,7 @@
 //! The commands at a real API server, and the shipped files under the rights that they give.
 
+mod manifests;
+
 use std::{fs, path::Path, process::Command, sync::Arc};
 
 use rustix::process::Signal;

@@ -1,6 +1,7 @@
 //! The pages that people copy from, line for line, with the real programs. `docs/recipes.md` runs
 //! once more without ours.
 
+mod containers;
 mod machines;
 mod page;
 mod pasted;

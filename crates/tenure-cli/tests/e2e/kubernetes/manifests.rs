@@ -1,0 +1,140 @@
+//! The manifests that install Tenure with an init container, and the Helm chart, on a real API
+//! server. There is no kubelet, so the test starts containers' command lines itself.
+
+use std::{fs, path::Path, process::Command, sync::Arc};
+
+use rustix::process::Signal;
+use serde_json::Value;
+use tenure_testkit::servers::{Kubernetes, free_port};
+
+use super::until;
+use crate::support::{cannot, process::Process, tenure, web::Web};
+
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+const APPLY: &str = "apply --validate=strict --warnings-as-errors --output=json -f -";
+
+#[test]
+fn init_container_cronjob_and_chart_work_in_a_restricted_namespace() {
+    let server = Kubernetes::start().unwrap();
+    let restricted = "label namespace default pod-security.kubernetes.io/warn=restricted";
+    server.kubectl(restricted, "").unwrap();
+    the_chart_renders_the_shipped_quorum(&server);
+    if !Command::new("unshare").args(["-Urm", "true"]).status().is_ok_and(|exit| exit.success()) {
+        return cannot("no pod can be given the files of its service account: unshare -Urm fails");
+    }
+    one_pod_with_a_copied_entrypoint_works(&server);
+    two_pods_of_the_cronjob_run_it_once(&server);
+}
+
+fn manifest(name: &str) -> String {
+    fs::read_to_string(Path::new(ROOT).join("packaging/kubernetes").join(name)).unwrap()
+}
+
+/// Returns the objects as the server stores them, by kind.
+#[track_caller]
+fn apply(server: &Kubernetes, options: &str, text: &str) -> Value {
+    let list = server.kubectl(format!("{APPLY} {options}").trim_end(), text).unwrap();
+    let list: Value = serde_json::from_str(&list).unwrap();
+    let items = list["items"].as_array().unwrap().iter();
+    items.map(|item| (item["kind"].as_str().unwrap(), item.clone())).collect()
+}
+
+fn helm(arguments: &str) -> Result<String, String> {
+    let mut helm = Command::new(Path::new(ROOT).join("target/servers/deployment/bin/helm"));
+    let output = helm.args(arguments.split(' ')).arg("packaging/helm/tenure").current_dir(ROOT);
+    let output = output.output().unwrap();
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    if output.status.success() { Ok(text) } else { Err(text) }
+}
+
+fn the_chart_renders_the_shipped_quorum(server: &Kubernetes) {
+    helm("lint --strict").unwrap();
+    let render = |options: &str| {
+        apply(server, "--dry-run=server", &helm(&format!("template tenure{options}")).unwrap())
+    };
+    let shipped = apply(server, "--dry-run=server", &manifest("quorum.yaml"));
+    let chart = render("");
+    for kind in ["StatefulSet", "NetworkPolicy", "PodDisruptionBudget", "Service"] {
+        assert_eq!(chart[kind]["spec"], shipped[kind]["spec"], "{kind}");
+    }
+    assert_eq!(chart["ConfigMap"]["data"], shipped["ConfigMap"]["data"]);
+
+    let founded = render(" --set=founded=true");
+    assert_eq!(founded["StatefulSet"]["spec"], chart["StatefulSet"]["spec"], "pods would restart");
+    let join = founded["ConfigMap"]["data"]["TENURE_JOIN"].as_str().unwrap();
+    assert!(manifest("quorum.yaml").contains(&format!("#TENURE_JOIN: {join}\n")));
+
+    let full = render(" --set=founded=true,replicas=5,certificates=true,metrics.tokenSecret=http");
+    let pod = &full["StatefulSet"]["spec"]["template"]["spec"];
+    assert_eq!(pod["volumes"].as_array().unwrap().len(), 6);
+    assert!(!pod["containers"][0]["args"].to_string().contains("insecure"));
+    assert!(helm("template tenure --set=replicas=5").unwrap_err().contains("founded=true"));
+
+    let monitor = "template tenure --set=metrics.podMonitor=true,metrics.tokenSecret=tenure-http";
+    let monitor = helm(monitor).unwrap().replace('"', "");
+    assert!(monitor.contains(manifest("podmonitor.yaml").split_once("apiVersion").unwrap().1));
+}
+
+/// Runs a pod's init container, and starts its main container with only its service account.
+fn start_pod(server: &Kubernetes, spec: &Value, name: &str, address: &str) -> Process {
+    let dir = server.dir().join(name);
+    let account = dir.join("secrets/kubernetes.io/serviceaccount");
+    fs::create_dir_all(&account).unwrap();
+    let token = format!("create token {}", spec["serviceAccountName"].as_str().unwrap());
+    fs::write(account.join("token"), server.kubectl(&token, "").unwrap()).unwrap();
+    fs::write(account.join("namespace"), "default").unwrap();
+    fs::copy(server.dir().join("certs/apiserver.crt"), account.join("ca.crt")).unwrap();
+    let arguments = |container: &Value, key: &str| -> Vec<String> {
+        let mount = container["volumeMounts"][0]["mountPath"].as_str().unwrap();
+        let volume = dir.join("volume").display().to_string();
+        let words = container[key].as_array().unwrap().iter().filter_map(Value::as_str);
+        words.map(|word| word.replace(mount, &volume).replace("[::]:4040", address)).collect()
+    };
+    tenure(&arguments(&spec["initContainers"][0], "args").join(" ")).ok();
+
+    let mut command = Command::new("unshare");
+    command.args(["-Urm", "sh", "-c", "mount --bind \"$0\" /var/run && exec \"$@\" >>\"$0/out\""]);
+    command.arg(&dir).args(arguments(&spec["containers"][0], "command"));
+    command.env_clear().env("PATH", "/usr/bin:/bin").env("POD_NAME", name);
+    command.env("KUBERNETES_SERVICE_HOST", "127.0.0.1");
+    command.env("KUBERNETES_SERVICE_PORT", server.port().to_string());
+    Process::start(name, command, &dir.join("log"), &Arc::default())
+}
+
+fn stdout(server: &Kubernetes, pod: &str) -> String {
+    fs::read_to_string(server.dir().join(pod).join("out")).unwrap_or_default()
+}
+
+fn one_pod_with_a_copied_entrypoint_works(server: &Kubernetes) {
+    let objects = apply(server, "", &manifest("init-container.yaml"));
+    let spec = &objects["Deployment"]["spec"]["template"]["spec"];
+    let start = |name: &str| {
+        let address = format!("127.0.0.1:{}", free_port().unwrap());
+        let process = start_pod(server, spec, name, &address);
+        until("the probe port", || std::net::TcpStream::connect(&address).is_ok());
+        for probe in ["livenessProbe", "readinessProbe"] {
+            let path = spec["containers"][0][probe]["httpGet"]["path"].as_str().unwrap();
+            Web::at(&format!("http://{address}")).becomes(path, 200);
+        }
+        process
+    };
+    let first = start("mailer-1");
+    until("work in the first pod", || stdout(server, "mailer-1").contains(" works"));
+    let _second = start("mailer-2");
+    assert_eq!(stdout(server, "mailer-2"), "");
+    first.ask_to_stop(Signal::TERM);
+    until("work in the second pod", || stdout(server, "mailer-2").contains(" works"));
+}
+
+fn two_pods_of_the_cronjob_run_it_once(server: &Kubernetes) {
+    let objects = apply(server, "", &manifest("cronjob.yaml"));
+    let spec = &objects["CronJob"]["spec"]["jobTemplate"]["spec"]["template"]["spec"];
+    let names = ["nightly-1", "nightly-2"];
+    for mut pod in names.map(|name| start_pod(server, spec, name, "")) {
+        assert_eq!(pod.exit_code(), 0, "{}", pod.stderr());
+    }
+    let output = names.map(|name| stdout(server, name)).concat();
+    assert_eq!(output.matches("is written").count(), 1, "{output}");
+    let job = tenure("jobs nightly --json").url(&server.url()).ok().json();
+    assert_eq!(job["runs"][0]["result"], "succeeded");
+}

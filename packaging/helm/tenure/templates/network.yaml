@@ -1,0 +1,32 @@
+{{- $name := .Release.Name -}}
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  labels: {app: {{ $name }}}
+spec:
+  clusterIP: None
+  # Nodes must find each other before they are ready.
+  publishNotReadyAddresses: true
+  selector: {app: {{ $name }}}
+  ports:
+    - {name: quorum, port: 7400}
+    - {name: probes, port: 7480}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ $name }}
+spec:
+  podSelector:
+    matchLabels: {app: {{ $name }}}
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels: {app: {{ $name }}}
+        - podSelector:
+            matchLabels: {elects-with: {{ $name }}}
+    # The metrics port requires a token.
+    - ports:
+        - port: 7481
