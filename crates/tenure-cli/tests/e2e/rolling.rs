@@ -1,6 +1,8 @@
 //! From the program of a release to this one and back, one process after another, while
 //! everything works. `cargo xtask released` provides the old program and plays this.
 
+mod jobs;
+
 use std::{
     path::{Path, PathBuf},
     sync::{

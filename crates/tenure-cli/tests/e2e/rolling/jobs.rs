@@ -1,0 +1,48 @@
+//! The released program and the current one share a job's slots, in both directions.
+
+use std::path::Path;
+
+use tenure_testkit::{
+    assert_safe,
+    servers::{Etcd, Kubernetes, Postgres, Redis, ZooKeeper},
+};
+
+use super::{TODAY, released};
+use crate::support::{cluster::Plan, process::program_at};
+
+#[track_caller]
+fn share_a_job(old: &Path, url: &str) {
+    let new = Path::new(TODAY);
+    let run = |program: &Path, arguments: &str| {
+        let mut command = program_at(program);
+        let output = command.env("TENURE_URL", url).args(arguments.split(' ')).output().unwrap();
+        assert!(output.status.success(), "{url}: {arguments}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    for (slot, first, second) in [("v1", new, old), ("v2", old, new), ("v3", new, old)] {
+        let job = format!("run shared --once-per {slot} --ttl 3s -- echo ran");
+        assert_eq!(run(first, &job), "ran\n", "{url}: {slot}");
+        assert_safe!(run(second, &job).is_empty(), "{url}: {slot} ran twice");
+    }
+    // The old program neither shows nor damages the run records.
+    // The test server of ZooKeeper refuses the default ttl, which `ls` asks for.
+    assert!(url.starts_with("zk:") || !run(old, "ls").contains("runs"), "{url}");
+    let job: serde_json::Value = serde_json::from_str(&run(new, "jobs shared --json")).unwrap();
+    let last = job["runs"].as_array().unwrap().last().unwrap();
+    assert_eq!([&last["slot"], &last["result"]], ["v3", "succeeded"], "{url}");
+}
+
+#[test]
+fn old_and_new_programs_share_a_job_on_every_store() {
+    let Some(old) = released() else { return };
+    let dirs = [(); 4].map(|()| tempfile::tempdir().unwrap());
+    share_a_job(&old, &format!("file://{}/elections", dirs[0].path().display()));
+    share_a_job(&old, &Redis::start(dirs[1].path(), &["save", ""]).unwrap().url());
+    share_a_job(&old, &Etcd::start(dirs[2].path(), 1).unwrap().url());
+    share_a_job(&old, &ZooKeeper::start(dirs[3].path(), 1).unwrap().url());
+    share_a_job(&old, &Postgres::start(&[]).unwrap().url());
+    share_a_job(&old, &Kubernetes::start().unwrap().url());
+    let cluster = Plan::new(3).without_candidates().start();
+    cluster.founding();
+    share_a_job(&old, &cluster.url());
+}
