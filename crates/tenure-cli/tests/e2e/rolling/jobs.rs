@@ -24,9 +24,12 @@ fn share_a_job(old: &Path, url: &str) {
         assert_eq!(run(first, &job), "ran\n", "{url}: {slot}");
         assert_safe!(run(second, &job).is_empty(), "{url}: {slot} ran twice");
     }
+    if url.starts_with("zk:") {
+        // The test server refuses the default ttl, which `ls` and `jobs` ask for.
+        return;
+    }
     // The old program neither shows nor damages the run records.
-    // The test server of ZooKeeper refuses the default ttl, which `ls` asks for.
-    assert!(url.starts_with("zk:") || !run(old, "ls").contains("runs"), "{url}");
+    assert!(!run(old, "ls").contains("runs"), "{url}");
     let job: serde_json::Value = serde_json::from_str(&run(new, "jobs shared --json")).unwrap();
     let last = job["runs"].as_array().unwrap().last().unwrap();
     assert_eq!([&last["slot"], &last["result"]], ["v3", "succeeded"], "{url}");
