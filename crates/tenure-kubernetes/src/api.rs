@@ -1,7 +1,7 @@
-//! Requests to the API server, and what its answers mean for all kinds of objects.
+//! The HTTP client for the API server, and the error handling common to all resources.
 //!
-//! Each request has a connection to itself, so one that hangs holds up no other. Requests may be
-//! repeated here, because every write that is sent through this is conditional.
+//! Each request has its own connection, so one that hangs blocks no other. Requests may be retried
+//! here, because every update is conditional.
 
 use core::time::Duration;
 use std::{
@@ -21,48 +21,48 @@ use tenure_core::{Span, backend::StoreError};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::{
-    config::Access,
-    dial::{Connection, Dialer, silent},
+    config::ClusterConfig,
+    dial::{Connection, Dialer, unavailable},
     login::Login,
 };
 
-/// For so long after its start an API server may forbid what is allowed: it listens before it has
-/// read the roles.
-pub(crate) const RESTART: Duration = Duration::from_secs(3);
-/// Of an answer, and of one event of a watch.
-pub(crate) const LONGEST_ANSWER: usize = 16 << 20;
+/// For this long after its start, an API server may deny valid requests: it listens before it has
+/// loaded the roles.
+pub(crate) const STARTUP_GRACE: Duration = Duration::from_secs(3);
+/// Maximum size of a response or a watch event, in bytes.
+pub(crate) const MAX_RESPONSE_BYTES: usize = 16 << 20;
 /// In seconds. A proxy that asks for an hour must not stop the elections for that long.
 const MAX_RETRY_AFTER: u64 = 60;
-const MOST_IDLE: usize = 32;
-/// When an answer takes longer, the idle connections may be dead, too, without anybody being told.
-const SUSPICIOUS: Duration = Duration::from_secs(1);
+const MAX_IDLE_CONNECTIONS: usize = 32;
+/// If a response takes longer, the idle connections may have died silently too.
+const SLOW_RESPONSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct ApiResponse {
     pub(crate) status: StatusCode,
     pub(crate) body: Json,
-    /// The server's time of day.
+    /// The server's wall-clock time.
     pub(crate) date: Option<Timestamp>,
     retry_after: Duration,
 }
 
-impl Answer {
-    fn words(&self) -> String {
+impl ApiResponse {
+    fn message(&self) -> String {
         match self.body["message"].as_str() {
             Some(message) => format!("{message:.500}").replace(char::is_control, " "),
-            None => format!("it answers {}", self.status),
+            None => format!("it responded with {}", self.status),
         }
     }
 }
 
 #[derive(Debug)]
 pub(crate) struct Api {
-    access: Arc<Access>,
+    access: Arc<ClusterConfig>,
     dialer: Dialer,
     login: Login,
     idle: Mutex<Vec<Connection>>,
-    /// When the server was last found to be away.
-    missed: Mutex<Option<Instant>>,
+    /// When a request last failed to reach the server.
+    last_failure: Mutex<Option<Instant>>,
     /// When the server last sent a usable response or an event.
     contact: Mutex<Option<Instant>>,
     /// Until when `Retry-After` holds a request back. It applies to one method and path, because the
@@ -82,18 +82,19 @@ pub(crate) fn date(headers: &HeaderMap) -> Option<Timestamp> {
 
 impl Api {
     pub(crate) async fn new(
-        access: Access,
+        access: ClusterConfig,
         read_timeout: Duration,
         write_timeout: Duration,
     ) -> Result<Self, String> {
-        let (dialer, access) = (Dialer::new(&access)?, Arc::new(access));
+        let dialer = Dialer::new(&access)?;
+        let access = Arc::new(access);
         let login = Login::new(Arc::clone(&access)).await?;
         Ok(Self {
             access,
             dialer,
             login,
             idle: Mutex::default(),
-            missed: Mutex::default(),
+            last_failure: Mutex::default(),
             contact: Mutex::default(),
             throttled: Mutex::default(),
             read_timeout,
@@ -113,44 +114,46 @@ impl Api {
         self.access.server.to_string().trim_end_matches('/').to_owned()
     }
 
-    pub(crate) async fn get(&self, path: &str) -> Result<Answer, StoreError> {
+    pub(crate) async fn get(&self, path: &str) -> Result<ApiResponse, StoreError> {
         self.call(Method::GET, path, None).await
     }
 
-    /// An answer that says something about the request. What says only that the server cannot
-    /// answer now is an error.
+    /// Sends a request. Transient failures, such as timeouts and 5xx, are errors; other responses
+    /// are returned.
     pub(crate) async fn call(
         &self,
         method: Method,
         path: &str,
         body: Option<&Json>,
-    ) -> Result<Answer, StoreError> {
+    ) -> Result<ApiResponse, StoreError> {
         let body = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
         let limit = if method == Method::GET { self.read_timeout } else { self.write_timeout };
-        let end = Instant::now() + limit;
+        let deadline = Instant::now() + limit;
         let key = (method.clone(), path.to_owned());
-        let mut has_new_login = false;
+        let mut has_refreshed = false;
         loop {
             let throttled = lock(&self.throttled).get(&key).copied();
             if let Some(until) = throttled {
-                if until >= end {
+                if until >= deadline {
                     let next = "a FlowSchema can put these requests into the level leader-election";
-                    return Err(silent(&format!("it has too many requests (429); {next}")));
+                    return Err(unavailable(&format!("too many requests (429); {next}")));
                 }
                 sleep_until(until).await;
             }
-            let answer = timeout_at(end, self.exchange(&method, path, &body)).await;
-            let late = |_| Err(silent(&format!("nothing came within {}", Span(limit))));
-            let answer = answer.unwrap_or_else(late).inspect_err(|_| self.miss())?;
-            let is_starting = lock(&self.missed).is_some_and(|at| at.elapsed() < RESTART * 2);
-            match answer.status {
-                StatusCode::UNAUTHORIZED if !has_new_login => {
-                    has_new_login = true;
-                    // A connection keeps the certificate with which it was made.
+            let response = timeout_at(deadline, self.exchange(&method, path, &body)).await;
+            let timed_out = |_| Err(unavailable(&format!("no response within {}", Span(limit))));
+            let response =
+                response.unwrap_or_else(timed_out).inspect_err(|_| self.note_failure())?;
+            let is_starting =
+                lock(&self.last_failure).is_some_and(|at| at.elapsed() < STARTUP_GRACE * 2);
+            match response.status {
+                StatusCode::UNAUTHORIZED if !has_refreshed => {
+                    has_refreshed = true;
+                    // Open connections still use the old client certificate.
                     lock(&self.idle).clear();
-                    if timeout_at(end, self.login.refresh()).await.is_err() {
-                        return Err(silent(
-                            &"the login has run out, and the new one is not there yet",
+                    if timeout_at(deadline, self.login.refresh()).await.is_err() {
+                        return Err(unavailable(
+                            &"the credentials have expired, and new ones are not available yet",
                         ));
                     }
                 }
@@ -158,24 +161,27 @@ impl Api {
                     let now = Instant::now();
                     let mut throttled = lock(&self.throttled);
                     throttled.retain(|_, until| *until > now);
-                    throttled.insert(key.clone(), now + answer.retry_after);
+                    throttled.insert(key.clone(), now + response.retry_after);
                 }
                 StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN if is_starting => {
-                    return Err(silent(&format!("it may be starting: {}", answer.words())));
+                    return Err(unavailable(&format!(
+                        "it may be starting: {}",
+                        response.message()
+                    )));
                 }
                 status if status.is_server_error() || status == StatusCode::REQUEST_TIMEOUT => {
-                    return Err(silent(&answer.words()));
+                    return Err(unavailable(&response.message()));
                 }
                 _ => {
                     self.note_contact();
-                    return Ok(answer);
+                    return Ok(response);
                 }
             }
         }
     }
 
-    fn miss(&self) {
-        *lock(&self.missed) = Some(Instant::now());
+    fn note_failure(&self) {
+        *lock(&self.last_failure) = Some(Instant::now());
         lock(&self.idle).clear();
     }
 
@@ -184,41 +190,46 @@ impl Api {
         method: &Method,
         path: &str,
         body: &Bytes,
-    ) -> Result<Answer, StoreError> {
+    ) -> Result<ApiResponse, StoreError> {
         let idle = lock(&self.idle).pop();
         if let Some(connection) = idle {
-            let mut answer = core::pin::pin!(self.over(connection, method, path, body));
-            let answer = match timeout(SUSPICIOUS.min(self.read_timeout / 4), &mut answer).await {
-                Ok(answer) => answer,
-                Err(_) => {
-                    lock(&self.idle).clear();
-                    answer.await
-                }
-            };
-            if answer.is_ok() {
-                return answer;
+            let mut response = core::pin::pin!(self.round_trip(connection, method, path, body));
+            let response =
+                match timeout(SLOW_RESPONSE.min(self.read_timeout / 4), &mut response).await {
+                    Ok(response) => response,
+                    Err(_) => {
+                        lock(&self.idle).clear();
+                        response.await
+                    }
+                };
+            if response.is_ok() {
+                return response;
             }
-            // The server has closed it: because it was idle, or to restart.
-            self.miss();
+            // The server closed the connection, because it was idle or for a restart.
+            self.note_failure();
         }
-        self.over(self.dialer.dial(self.login.current().tls).await?, method, path, body).await
+        self.round_trip(self.dialer.dial(self.login.current().tls).await?, method, path, body).await
     }
 
-    async fn over(
+    async fn round_trip(
         &self,
         mut connection: Connection,
         method: &Method,
         path: &str,
         body: &Bytes,
-    ) -> Result<Answer, StoreError> {
+    ) -> Result<ApiResponse, StoreError> {
         let (head, body) = self.send(&mut connection, method, path, body).await?.into_parts();
-        let body = Limited::new(body, LONGEST_ANSWER).collect().await.map_err(|it| silent(&it))?;
+        let body = Limited::new(body, MAX_RESPONSE_BYTES)
+            .collect()
+            .await
+            .map_err(|error| unavailable(&error))?;
         let mut idle = lock(&self.idle);
-        if idle.len() < MOST_IDLE {
+        if idle.len() < MAX_IDLE_CONNECTIONS {
             idle.push(connection);
         }
-        let seconds = head.headers.get(RETRY_AFTER).and_then(|it| it.to_str().ok()?.parse().ok());
-        Ok(Answer {
+        let seconds =
+            head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+        Ok(ApiResponse {
             status: head.status,
             body: serde_json::from_slice(&body.to_bytes()).unwrap_or_default(),
             date: date(&head.headers),
@@ -226,13 +237,13 @@ impl Api {
         })
     }
 
-    /// An answer that goes on and on, over a connection of its own.
+    /// Opens a streaming response on a dedicated connection.
     pub(crate) async fn stream(&self, path: &str) -> Result<Response<Incoming>, StoreError> {
         let opened = timeout(self.read_timeout, async {
             let mut connection = self.dialer.dial(self.login.current().tls).await?;
             self.send(&mut connection, &Method::GET, path, &Bytes::new()).await
         });
-        opened.await.map_err(|it| silent(&it))?
+        opened.await.map_err(|error| unavailable(&error))?
     }
 
     async fn send(
@@ -243,39 +254,48 @@ impl Api {
         body: &Bytes,
     ) -> Result<Response<Incoming>, StoreError> {
         let server = &self.access.server;
+        let content_type = if method == Method::PATCH {
+            "application/merge-patch+json"
+        } else {
+            "application/json"
+        };
         let mut request = Request::builder()
             .method(method)
             .uri(format!("{}{path}", server.path().trim_end_matches('/')))
-            .header(HOST, server.authority().map_or("", |it| it.as_str()))
+            .header(HOST, server.authority().map_or("", |authority| authority.as_str()))
             .header(USER_AGENT, concat!("tenure/", env!("CARGO_PKG_VERSION")))
             .header(ACCEPT, "application/json")
-            .header(CONTENT_TYPE, "application/json");
+            .header(CONTENT_TYPE, content_type);
         if let Some(bearer) = self.login.current().bearer {
             request = request.header(AUTHORIZATION, bearer);
         }
-        let request = request.body(Full::new(body.clone())).map_err(|it| silent(&it))?;
-        connection.ready().await.map_err(|it| silent(&it))?;
+        let request = request.body(Full::new(body.clone())).map_err(|error| unavailable(&error))?;
+        connection.ready().await.map_err(|error| unavailable(&error))?;
         connection.send_request(request).await.map_err(|error| {
             match core::error::Error::source(&error) {
-                Some(cause) => silent(&format!("{error}: {cause}")),
-                None => silent(&error),
+                Some(cause) => unavailable(&format!("{error}: {cause}")),
+                None => unavailable(&error),
             }
         })
     }
 
-    /// Why the server does not know who asks.
-    pub(crate) fn not_logged_in(&self, answer: &Answer) -> String {
-        let next = self.login.current().trouble;
-        let next = next.as_deref().unwrap_or("see whether its token or certificate has run out");
-        format!("it does not accept {} ({}); {next}", self.access.origin, answer.words())
+    /// Explains an authentication failure.
+    pub(crate) fn auth_error(&self, response: &ApiResponse) -> String {
+        let next = self.login.current().refresh_error;
+        let next = next.as_deref().unwrap_or("check whether its token or certificate has expired");
+        format!("it does not accept {} ({}); {next}", self.access.origin, response.message())
     }
 
-    /// What an answer means that the caller has no use for. `rights` is what a Role must allow.
-    pub(crate) fn refusal(&self, answer: &Answer, rights: &str) -> StoreError {
-        let why = match answer.status {
-            StatusCode::UNAUTHORIZED => self.not_logged_in(answer),
-            StatusCode::FORBIDDEN => format!("{}; a Role must allow {rights}", answer.words()),
-            _ => answer.words(),
+    /// Converts an unexpected response to an error. `rights` is what a Role must allow.
+    pub(crate) fn refusal(&self, response: &ApiResponse, rights: &str) -> StoreError {
+        let is_terminating =
+            response.body["details"]["causes"][0]["reason"] == "NamespaceTerminating";
+        let why = match response.status {
+            StatusCode::UNAUTHORIZED => self.auth_error(response),
+            StatusCode::FORBIDDEN if !is_terminating => {
+                format!("{}; a Role must allow {rights}", response.message())
+            }
+            _ => response.message(),
         };
         StoreError::Refused { why }
     }

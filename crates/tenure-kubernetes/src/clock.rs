@@ -1,4 +1,4 @@
-//! The only place that asks this machine for the time.
+//! The clocks of this crate.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
@@ -8,15 +8,15 @@ use std::{
 use rustix::time::{ClockId, clock_gettime};
 use tenure_core::{Moment, WallTime};
 
-/// The moment by `CLOCK_BOOTTIME`, by which holders count, too.
+/// The current time on `CLOCK_BOOTTIME`, which holders use too.
 pub(crate) fn moment() -> Moment {
     let time = clock_gettime(ClockId::Boottime);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     Moment::from_nanos(seconds * 1_000_000_000 + u64::try_from(time.tv_nsec).unwrap_or(0))
 }
 
-/// The time of day for a Lease. Waiters know a renewal by nothing but its new time, so this one
-/// runs on when the wall clock is set back.
+/// The timestamp for a Lease. Waiters detect a renewal only by its new timestamp, so this keeps
+/// increasing when the wall clock is set back.
 pub(crate) fn stamp() -> WallTime {
     static CLOCK: Stamps = Stamps { booted: AtomicU64::new(0) };
     let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -24,7 +24,7 @@ pub(crate) fn stamp() -> WallTime {
 }
 
 struct Stamps {
-    /// The latest time of the boot that the wall clock has implied, in microseconds.
+    /// The latest boot time implied by the wall clock, in microseconds.
     booted: AtomicU64,
 }
 

@@ -1,4 +1,4 @@
-//! Where the API server is and how to log in: by the files of a pod, or by a kubeconfig.
+//! Finds the API server and the credentials, in a pod's service account or in a kubeconfig.
 
 #[cfg(test)]
 mod tests;
@@ -16,9 +16,9 @@ use tenure_core::backend::{Secret, saved_text};
 
 use crate::url::Target;
 
-/// What of this process says where Kubernetes is.
+/// The parts of the process environment that locate the cluster.
 #[derive(Debug, Default)]
-pub(crate) struct Surroundings {
+pub(crate) struct Environment {
     /// The files that `KUBECONFIG` lists.
     kubeconfigs: Vec<PathBuf>,
     /// In a pod: the API server's host and port.
@@ -28,12 +28,12 @@ pub(crate) struct Surroundings {
     home: Option<PathBuf>,
 }
 
-impl Surroundings {
-    pub(crate) fn of_this_process() -> Self {
+impl Environment {
+    pub(crate) fn current() -> Self {
         let text = |name| env::var(name).ok().filter(|text| !text.is_empty());
         let listed = env::var_os("KUBECONFIG").unwrap_or_default();
         Self {
-            kubeconfigs: env::split_paths(&listed).filter(|it| it != Path::new("")).collect(),
+            kubeconfigs: env::split_paths(&listed).filter(|path| path != Path::new("")).collect(),
             server: text("KUBERNETES_SERVICE_HOST").zip(text("KUBERNETES_SERVICE_PORT")),
             account: PathBuf::from("/var/run/secrets/kubernetes.io/serviceaccount"),
             home: env::home_dir(),
@@ -41,7 +41,8 @@ impl Surroundings {
     }
 }
 
-/// A certificate, a key or a token. A file is read again from time to time: Kubernetes rotates them.
+/// A certificate, a key or a token. Files are reloaded periodically, because Kubernetes rotates
+/// them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Source {
     File(PathBuf),
@@ -55,12 +56,14 @@ impl Source {
         match self {
             Self::File(path) => {
                 let bytes = fs::read(path).map_err(|error| format!("cannot be read: {error}"));
-                bytes.and_then(|it| check(&it)).map_err(|why| format!("{} {why}", path.display()))
+                bytes
+                    .and_then(|bytes| check(&bytes))
+                    .map_err(|why| format!("{} {why}", path.display()))
             }
             Self::Inline(key, text) if key.ends_with("-data") => {
                 let text: String = text.expose().split_whitespace().collect();
                 let bytes = BASE64_STANDARD.decode(text).map_err(|_| String::from("is not base64"));
-                bytes.and_then(|it| check(&it)).map_err(|why| format!("{key} {why}"))
+                bytes.and_then(|bytes| check(&bytes)).map_err(|why| format!("{key} {why}"))
             }
             Self::Inline(key, text) => {
                 check(text.expose().as_bytes()).map_err(|why| format!("{key} {why}"))
@@ -76,22 +79,22 @@ pub(crate) struct Plugin {
     pub(crate) arguments: Vec<Secret>,
     pub(crate) variables: Vec<(String, Secret)>,
     pub(crate) version: String,
-    /// The plugin's own settings at the cluster, if it wants to be told about the cluster.
+    /// The cluster's extension for the plugin, if `provideClusterInfo` is set.
     pub(crate) cluster_settings: Option<Json>,
     pub(crate) install_hint: Option<String>,
 }
 
-/// All that it takes to reach an API server.
+/// Everything needed to connect to an API server.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Access {
+pub(crate) struct ClusterConfig {
     /// Where this was found, for messages.
     pub(crate) origin: String,
     pub(crate) server: Uri,
     pub(crate) namespace: String,
-    /// None: those of the system.
-    pub(crate) issuers: Option<Source>,
-    pub(crate) trusts_anybody: bool,
-    /// What the server's certificate names, if not its host.
+    /// The trusted CAs. Defaults to those of the system.
+    pub(crate) ca_certs: Option<Source>,
+    pub(crate) skip_tls_verify: bool,
+    /// The name in the server's certificate, if it differs from the host.
     pub(crate) server_name: Option<String>,
     pub(crate) proxy: Option<Secret>,
     pub(crate) token: Option<Source>,
@@ -100,15 +103,15 @@ pub(crate) struct Access {
     pub(crate) plugin: Option<Plugin>,
 }
 
-/// What the URL names comes first, then `KUBECONFIG`, then the pod, then the user's own file.
-pub(crate) fn find(target: &Target, around: &Surroundings) -> Result<Access, String> {
-    let paths = match (&target.kubeconfig, &around.server) {
+/// Precedence: the URL's kubeconfig, `KUBECONFIG`, the pod, `~/.kube/config`.
+pub(crate) fn find(target: &Target, environment: &Environment) -> Result<ClusterConfig, String> {
+    let paths = match (&target.kubeconfig, &environment.server) {
         (Some(path), _) => vec![path.clone()],
-        _ if !around.kubeconfigs.is_empty() => around.kubeconfigs.clone(),
+        _ if !environment.kubeconfigs.is_empty() => environment.kubeconfigs.clone(),
         (_, Some((host, port))) if target.context.is_none() => {
-            return in_pod(host, port, &around.account);
+            return in_pod(host, port, &environment.account);
         }
-        _ => around.home.iter().map(|home| home.join(".kube/config")).collect(),
+        _ => environment.home.iter().map(|home| home.join(".kube/config")).collect(),
     };
     let files = paths.iter().filter_map(|path| load(path).transpose());
     let files = files.collect::<Result<Vec<_>, _>>()?;
@@ -124,7 +127,7 @@ pub(crate) fn find(target: &Target, around: &Surroundings) -> Result<Access, Str
         .map_err(|why| format!("kubeconfig {names}: {why}"))
 }
 
-fn in_pod(host: &str, port: &str, account: &Path) -> Result<Access, String> {
+fn in_pod(host: &str, port: &str, account: &Path) -> Result<ClusterConfig, String> {
     let namespace = fs::read_to_string(account.join("namespace")).map_err(|error| {
         format!(
             "this pod has no service account in {} ({error}): set automountServiceAccountToken: true",
@@ -132,20 +135,20 @@ fn in_pod(host: &str, port: &str, account: &Path) -> Result<Access, String> {
         )
     })?;
     let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
-    Ok(Access {
+    Ok(ClusterConfig {
         origin: String::from("the service account of this pod"),
         server: server(&format!("https://{host}:{port}"))?,
         namespace: namespace.trim().to_owned(),
-        issuers: Some(Source::File(account.join("ca.crt"))),
+        ca_certs: Some(Source::File(account.join("ca.crt"))),
         token: Some(Source::File(account.join("token"))),
-        ..Access::default()
+        ..ClusterConfig::default()
     })
 }
 
-/// A kubeconfig, and the directory from which its paths count.
+/// A kubeconfig, and the base directory of its relative paths.
 type File = (Json, PathBuf);
 
-/// None when it is not there: `KUBECONFIG` may list such files.
+/// Returns none for a missing file, which `KUBECONFIG` may list.
 fn load(path: &Path) -> Result<Option<File>, String> {
     let failed = |why: String| format!("kubeconfig {} {why}", path.display());
     let bytes = match fs::read(path) {
@@ -154,7 +157,7 @@ fn load(path: &Path) -> Result<Option<File>, String> {
     };
     let text = saved_text(&bytes).filter(|text| !text.contains('\0'));
     let text = text.ok_or_else(|| failed(String::from("is not text: save it as UTF-8")))?;
-    // The parser's own words would quote the file, with its secrets.
+    // The parser's message could quote secrets from the file.
     let content = yaml::parse(&text).map_err(|error| {
         let line = error.marker().line();
         failed(format!("is not YAML in line {line}: kubectl config view says more"))
@@ -188,13 +191,13 @@ struct Entry<'a> {
 }
 
 impl<'a> Entry<'a> {
-    /// Of several files the first one counts that has the name.
+    /// The first file that has the name wins.
     fn find(files: &'a [File], kind: &str, name: &str) -> Result<Self, String> {
         let mut others = Vec::new();
         for (content, directory) in files {
             for entry in items(&content[format!("{kind}s")]) {
                 match text(&entry["name"]) {
-                    Some(its) if its == name => {
+                    Some(found) if found == name => {
                         return Ok(Self { fields: &entry[kind], directory });
                     }
                     other => others.extend(other),
@@ -221,36 +224,36 @@ impl<'a> Entry<'a> {
     }
 }
 
-fn in_context(files: &[File], named: Option<&str>) -> Result<Access, String> {
+fn in_context(files: &[File], named: Option<&str>) -> Result<ClusterConfig, String> {
     let current = || files.iter().find_map(|(content, _)| text(&content["current-context"]));
     let name = named.map(String::from).or_else(current);
     let name = name.ok_or("there is no current-context: name one with ?context=NAME")?;
     let context = Entry::find(files, "context", &name)?;
     let cluster = Entry::find(files, "cluster", &context.text("cluster").unwrap_or_default())?;
-    let issuers = cluster.data_or_file("certificate-authority-data");
-    let trusts_anybody = yaml::is_true(&cluster.fields["insecure-skip-tls-verify"]);
+    let ca_certs = cluster.data_or_file("certificate-authority-data");
+    let skip_tls_verify = yaml::is_true(&cluster.fields["insecure-skip-tls-verify"]);
     let mut address = cluster.text("server").unwrap_or_default();
     // Without a scheme, kubectl speaks HTTP, as to `kubectl proxy`. Earlier releases of Tenure chose
     // HTTPS, so that stays wherever something hints at it.
     let is_local = address.starts_with("localhost:") || address.starts_with("127.0.0.1:");
     let may_use_tls =
-        issuers.is_some() || trusts_anybody || (context.text("user").is_some() && !is_local);
+        ca_certs.is_some() || skip_tls_verify || (context.text("user").is_some() && !is_local);
     if !address.contains("://") && !may_use_tls {
         address = format!("http://{}", address.trim());
     }
-    let mut access = Access {
+    let mut access = ClusterConfig {
         origin: format!("the context {name:?}"),
         server: server(&address)?,
         namespace: context.text("namespace").unwrap_or_else(|| String::from("default")),
-        issuers,
-        trusts_anybody,
+        ca_certs,
+        skip_tls_verify,
         server_name: cluster.text("tls-server-name"),
         proxy: cluster.text("proxy-url").map(Secret::from),
-        ..Access::default()
+        ..ClusterConfig::default()
     };
-    if access.trusts_anybody && access.issuers.is_some() {
+    if access.skip_tls_verify && access.ca_certs.is_some() {
         return Err(
-            "a cluster has certificate-authority and insecure-skip-tls-verify: take one out".into(),
+            "a cluster has certificate-authority and insecure-skip-tls-verify: remove one".into()
         );
     }
     // As with kubectl, no credentials go over a connection that is not encrypted.
@@ -294,18 +297,19 @@ fn plugin(user: &Entry<'_>, cluster: &Entry<'_>) -> Result<Option<Plugin>, Strin
     let (command, version) = named.ok_or("exec needs a command and an apiVersion")?;
     if exec["interactiveMode"] == "Always" {
         return Err(format!(
-            "the plugin {command} wants a terminal (interactiveMode: Always), and nobody is there \
-             when a token runs out: use a login that needs none"
+            "the plugin {command} needs a terminal (interactiveMode: Always), so it cannot refresh \
+             a token unattended: use a non-interactive login"
         ));
     }
     let secret = |value| Secret::from(text(value).unwrap_or_default());
-    let variables =
-        items(&exec["env"]).filter_map(|it| Some((text(&it["name"])?, secret(&it["value"]))));
+    let variables = items(&exec["env"])
+        .filter_map(|variable| Some((text(&variable["name"])?, secret(&variable["value"]))));
     let mut extensions = items(&cluster.fields["extensions"]);
-    let settings = extensions.find(|it| it["name"] == "client.authentication.k8s.io/exec");
-    let settings = settings.map(|it| it["extension"].clone()).unwrap_or_default();
+    let settings =
+        extensions.find(|extension| extension["name"] == "client.authentication.k8s.io/exec");
+    let settings = settings.map(|entry| entry["extension"].clone()).unwrap_or_default();
     Ok(Some(Plugin {
-        // A bare name is looked for on the PATH.
+        // A bare name is looked up in PATH.
         command: if command.contains('/') { user.directory.join(command) } else { command.into() },
         arguments: items(&exec["args"]).map(secret).collect(),
         variables: variables.collect(),
@@ -320,6 +324,6 @@ fn server(text: &str) -> Result<Uri, String> {
     let text = if text.contains("://") { text.to_owned() } else { format!("https://{text}") };
     let is_usable =
         |uri: &Uri| matches!(uri.scheme_str(), Some("http" | "https")) && !text.contains('@');
-    // Not repeated: it may hold a password.
+    // Do not echo the address: it may contain a password.
     text.parse().ok().filter(is_usable).ok_or_else(|| "the server is not https://HOST:PORT".into())
 }

@@ -1,4 +1,4 @@
-//! One connection with the API server, perhaps through a proxy.
+//! Connects to the API server, directly or through a proxy.
 
 use std::{io, net::IpAddr, sync::Arc, time::Duration};
 
@@ -22,32 +22,33 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-use crate::config::Access;
+use crate::config::ClusterConfig;
 
-/// Of a proxy's answer.
-const LONGEST_HEAD: usize = 16 << 10;
+/// Maximum size of a proxy's response headers, in bytes.
+const MAX_HEADER_BYTES: usize = 16 << 10;
 
 /// The head start of each address of a name over the next one, as in RFC 8305.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 pub(crate) type Connection = SendRequest<Full<Bytes>>;
 
-/// The way to an API server.
+/// Opens connections to one API server.
 #[derive(Debug)]
 pub(crate) struct Dialer {
     server: Uri,
-    /// None without encryption.
+    /// The TLS server name; none for plain HTTP.
     name: Option<ServerName<'static>>,
     proxy: Option<Intercept>,
 }
 
 impl Dialer {
-    pub(crate) fn new(access: &Access) -> Result<Self, String> {
-        let (server, host) = (access.server.clone(), place(&access.server).0);
+    pub(crate) fn new(access: &ClusterConfig) -> Result<Self, String> {
+        let server = access.server.clone();
+        let host = host_and_port(&access.server).0;
         let name = access.server_name.as_deref().unwrap_or(host);
         let name = ServerName::try_from(name.to_owned())
-            .map_err(|_| format!("{name:?} is no host's name"))?;
-        let is_local = host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback());
+            .map_err(|_| format!("{name:?} is not a valid host name"))?;
+        let is_local = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
         let proxy = match &access.proxy {
             Some(url) => {
                 let proxy =
@@ -56,9 +57,10 @@ impl Dialer {
             }
             None if is_local => None,
             None => {
-                // Not ALL_PROXY, which kubectl does not heed either.
+                // Like kubectl, ignore ALL_PROXY.
                 let variable = |name: &str| {
-                    let read = |name: &str| std::env::var(name).ok().filter(|it| !it.is_empty());
+                    let read =
+                        |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
                     read(name).or_else(|| read(&name.to_lowercase())).unwrap_or_default()
                 };
                 let proxies =
@@ -66,12 +68,14 @@ impl Dialer {
                 proxies.build().intercept(&server)
             }
         };
-        if let Some(scheme) =
-            proxy.as_ref().and_then(|it| it.uri().scheme_str()).filter(|it| *it != "http")
+        if let Some(scheme) = proxy
+            .as_ref()
+            .and_then(|proxy| proxy.uri().scheme_str())
+            .filter(|scheme| *scheme != "http")
         {
             return Err(format!(
-                "the proxy speaks {scheme}://, and Tenure knows only proxies with http://: name \
-                 such a one, or put {host} into NO_PROXY"
+                "the proxy uses {scheme}://, but only http:// proxies are supported: use one, or \
+                 add {host} to NO_PROXY"
             ));
         }
         let name = (server.scheme_str() == Some("https")).then_some(name);
@@ -80,35 +84,37 @@ impl Dialer {
 
     pub(crate) async fn dial(&self, tls: Arc<ClientConfig>) -> Result<Connection, StoreError> {
         let stream = match &self.proxy {
-            None => connect(&self.server).await.map_err(|it| silent(&it))?,
+            None => connect(&self.server).await.map_err(|error| unavailable(&error))?,
             Some(proxy) => self.tunnel(proxy).await.map_err(|error| {
-                let (host, port) = place(proxy.uri());
-                silent(&format!("the proxy {host}:{port} (proxy-url or HTTPS_PROXY): {error}"))
+                let (host, port) = host_and_port(proxy.uri());
+                unavailable(&format!("the proxy {host}:{port} (proxy-url or HTTPS_PROXY): {error}"))
             })?,
         };
-        stream.set_nodelay(true).map_err(|it| silent(&it))?;
-        let Some(name) = self.name.clone() else { return speak(stream).await };
+        stream.set_nodelay(true).map_err(|error| unavailable(&error))?;
+        let Some(name) = self.name.clone() else { return handshake(stream).await };
         match TlsConnector::from(tls).connect(name, stream).await {
-            Ok(stream) => speak(stream).await,
+            Ok(stream) => handshake(stream).await,
             Err(error) if error.to_string().contains("invalid peer certificate") => {
                 let next = "mend certificate-authority or tls-server-name in the kubeconfig";
                 Err(StoreError::Refused { why: format!("{error}; {next}") })
             }
-            Err(error) => Err(silent(&error)),
+            Err(error) => Err(unavailable(&error)),
         }
     }
 
     async fn tunnel(&self, proxy: &Intercept) -> io::Result<TcpStream> {
         let mut stream = connect(proxy.uri()).await?;
-        let to = format!("{}:{}", self.server.host().unwrap_or_default(), place(&self.server).1);
+        let to =
+            format!("{}:{}", self.server.host().unwrap_or_default(), host_and_port(&self.server).1);
         let login = proxy.basic_auth().and_then(|login| login.to_str().ok());
-        let login = login.map(|it| format!("Proxy-Authorization: {it}\r\n")).unwrap_or_default();
+        let login =
+            login.map(|value| format!("Proxy-Authorization: {value}\r\n")).unwrap_or_default();
         stream
             .write_all(format!("CONNECT {to} HTTP/1.1\r\nHost: {to}\r\n{login}\r\n").as_bytes())
             .await?;
-        // Byte by byte: what follows the head is the API server's.
+        // Read byte by byte: what follows the headers comes from the API server.
         let mut head = Vec::new();
-        while !head.ends_with(b"\r\n\r\n") && head.len() < LONGEST_HEAD {
+        while !head.ends_with(b"\r\n\r\n") && head.len() < MAX_HEADER_BYTES {
             head.push(stream.read_u8().await?);
         }
         let head = String::from_utf8_lossy(&head);
@@ -123,7 +129,7 @@ impl Dialer {
 /// Connects to the first address of a host that accepts. One that drops packets does not hold up
 /// the others.
 async fn connect(uri: &Uri) -> io::Result<TcpStream> {
-    let mut addresses = lookup_host(place(uri)).await?;
+    let mut addresses = lookup_host(host_and_port(uri)).await?;
     let mut attempts = FuturesUnordered::new();
     let mut error = io::Error::other("the name has no address");
     loop {
@@ -140,21 +146,21 @@ async fn connect(uri: &Uri) -> io::Result<TcpStream> {
 }
 
 /// Host and port; an IPv6 address without its brackets.
-fn place(uri: &Uri) -> (&str, u16) {
-    let usual = if uri.scheme_str() == Some("https") { 443 } else { 80 };
-    (uri.host().unwrap_or_default().trim_matches(['[', ']']), uri.port_u16().unwrap_or(usual))
+fn host_and_port(uri: &Uri) -> (&str, u16) {
+    let default = if uri.scheme_str() == Some("https") { 443 } else { 80 };
+    (uri.host().unwrap_or_default().trim_matches(['[', ']']), uri.port_u16().unwrap_or(default))
 }
 
-async fn speak(
+async fn handshake(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
 ) -> Result<Connection, StoreError> {
     let (connection, driver) =
-        http1::handshake(TokioIo::new(stream)).await.map_err(|it| silent(&it))?;
-    // The driver ends when the connection, or the answer that is being read, is dropped.
+        http1::handshake(TokioIo::new(stream)).await.map_err(|error| unavailable(&error))?;
+    // The task ends when the connection, or the response being read, is dropped.
     tokio::spawn(driver);
     Ok(connection)
 }
 
-pub(crate) fn silent(why: &dyn core::fmt::Display) -> StoreError {
+pub(crate) fn unavailable(why: &dyn core::fmt::Display) -> StoreError {
     StoreError::Unavailable { why: why.to_string() }
 }

@@ -1,4 +1,4 @@
-//! The Leases of one namespace: carries out what their judges decide.
+//! The Leases of one namespace: executes the reads and writes that `tenure-core` decides on.
 
 mod runs;
 
@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value as Json;
 use tenure_core::{
-    ElectionName,
+    ElectionName, Token,
     backend::{
         Hints, StoreError,
         judge::{Edit, Errand, Judge, Lease, Move, Reply, Verdict, Wish},
@@ -26,23 +26,30 @@ use tokio::{
 };
 
 use crate::{
-    api::{Answer, Api, lock},
+    api::{Api, ApiResponse, lock},
     clock, names,
     object::{self, Document},
 };
 
+/// How often a read-modify-write is tried before its conflicts are reported.
+pub(crate) const MAX_ATTEMPTS: usize = 5;
+
 /// One election, and what this process knows of its Lease.
 #[derive(Debug)]
-pub(crate) struct Case {
+pub(crate) struct LeaseEntry {
     pub(crate) election: ElectionName,
     full_name: String,
-    /// Of the Lease.
+    /// The name of the Lease.
     pub(crate) name: String,
     pub(crate) judge: Mutex<Judge<Document>>,
     /// When the latest renewal was sent, until one has a response.
     renewing: watch::Sender<Option<Instant>>,
     /// The version that the latest renewal wrote and when that was sent, if it succeeded.
     renewed: watch::Sender<Option<(u64, Instant)>>,
+    /// The last run record seen, to restore it if the Lease is deleted or overwritten.
+    runs: Mutex<Option<String>>,
+    /// The tenure whose holder was last asked to resign.
+    pub(crate) handover: Mutex<Option<Token>>,
 }
 
 #[derive(Debug)]
@@ -52,50 +59,60 @@ pub(crate) struct Leases {
     prefix: String,
     pub(crate) ttl: Ttl,
     /// By their full names.
-    followed: Mutex<BTreeMap<String, Arc<Case>>>,
+    followed: Mutex<BTreeMap<String, Arc<LeaseEntry>>>,
     pub(crate) hints: Mutex<Hints>,
-    /// Each write that is to make this process the holder has a receiver while it is under way.
-    pub(crate) bids: watch::Sender<()>,
+    /// Each acquiring write holds a receiver while it is in flight.
+    pub(crate) acquisitions: watch::Sender<()>,
 }
 
 impl Leases {
     pub(crate) fn new(api: Api, namespace: String, prefix: String, ttl: Ttl) -> Self {
-        let (followed, hints, bids) = Default::default();
-        Self { api, namespace, prefix, ttl, followed, hints, bids }
+        Self {
+            api,
+            namespace,
+            prefix,
+            ttl,
+            followed: Mutex::default(),
+            hints: Mutex::default(),
+            acquisitions: watch::Sender::default(),
+        }
     }
 
     pub(crate) fn path(&self) -> String {
         format!("/apis/coordination.k8s.io/v1/namespaces/{}/leases", self.namespace)
     }
 
-    /// Of an election that is not followed nothing is remembered.
-    pub(crate) fn case(&self, election: &ElectionName) -> Arc<Case> {
+    /// The cached entry of a followed election, or a temporary one.
+    pub(crate) fn entry(&self, election: &ElectionName) -> Arc<LeaseEntry> {
         let full_name = names::full(&self.prefix, election);
         let followed = lock(&self.followed).get(&full_name).cloned();
         followed.unwrap_or_else(|| {
-            let (name, judge) = (names::lease(&full_name), Mutex::new(Judge::new(self.ttl)));
-            Arc::new(Case {
+            let name = names::lease(&full_name);
+            let judge = Mutex::new(Judge::new(self.ttl));
+            Arc::new(LeaseEntry {
                 election: election.clone(),
                 full_name,
                 name,
                 judge,
                 renewing: watch::Sender::default(),
                 renewed: watch::Sender::default(),
+                runs: Mutex::default(),
+                handover: Mutex::default(),
             })
         })
     }
 
-    pub(crate) fn follow(&self, election: &ElectionName) -> Arc<Case> {
-        let case = self.case(election);
-        lock(&self.followed).insert(case.full_name.clone(), Arc::clone(&case));
-        case
+    pub(crate) fn follow(&self, election: &ElectionName) -> Arc<LeaseEntry> {
+        let entry = self.entry(election);
+        lock(&self.followed).insert(entry.full_name.clone(), Arc::clone(&entry));
+        entry
     }
 
     pub(crate) fn unfollow(&self, election: &ElectionName) {
         lock(&self.followed).remove(&names::full(&self.prefix, election));
     }
 
-    pub(crate) fn any_followed(&self) -> Option<Arc<Case>> {
+    pub(crate) fn any_followed(&self) -> Option<Arc<LeaseEntry>> {
         lock(&self.followed).values().next().cloned()
     }
 
@@ -104,148 +121,192 @@ impl Leases {
         self.ttl.get() / 4
     }
 
-    pub(crate) async fn run(&self, case: &Case, wish: Wish) -> Result<Verdict, StoreError> {
-        let contends = matches!(wish, Wish::Acquire(_));
-        let renews = matches!(wish, Wish::Renew(..));
+    pub(crate) async fn run(&self, entry: &LeaseEntry, wish: Wish) -> Result<Verdict, StoreError> {
+        let is_acquire = matches!(wish, Wish::Acquire(_));
+        let is_renewal = matches!(wish, Wish::Renew(..));
         let mut errand = Errand::from(wish);
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
-            if renews {
-                case.wait_for_renewal(begun, self.ttl.get() / 6).await;
+            if is_renewal {
+                entry.wait_for_renewal(started, self.ttl.get() / 6).await;
             }
             let sent = Instant::now();
-            let next = errand.next(&lock(&case.judge), clock::moment());
+            let next = errand.next(&lock(&entry.judge), clock::moment());
             let reply = match next {
                 Move::End(verdict) => return verdict,
-                Move::Read => self.read(case).await?,
+                Move::Read => self.read(entry).await?,
                 Move::Create(estate) => {
-                    let new = object::new(&case.full_name, &estate, clock::stamp());
-                    self.write(case, Method::POST, &self.path(), &new).await?
+                    let mut new = object::new(&entry.full_name, &estate, clock::stamp());
+                    entry.restore_runs(&mut new);
+                    self.write(entry, Method::POST, &self.path(), &new).await?
                 }
-                Move::Write(before, edit) if renews => {
-                    case.renewing.send_replace(Some(sent));
+                Move::Write(before, edit) if is_renewal => {
+                    entry.renewing.send_replace(Some(sent));
                     tokio::select! {
                         biased;
-                        reply = self.change(case, &before, &edit) => {
-                            reply.inspect_err(|_| _ = case.renewing.send_replace(None))?
+                        reply = self.update(entry, &before, &edit) => {
+                            reply.inspect_err(|_| _ = entry.renewing.send_replace(None))?
                         }
-                        () = case.superseded(&before) => continue,
+                        () = entry.superseded(&before) => continue,
                     }
                 }
                 Move::Write(before, edit) => {
-                    let _bid = contends.then(|| self.bids.subscribe());
-                    self.change(case, &before, &edit).await?
+                    let _bid = is_acquire.then(|| self.acquisitions.subscribe());
+                    self.update(entry, &before, &edit).await?
                 }
             };
-            let (mut judge, now) = (lock(&case.judge), clock::moment());
+            let mut judge = lock(&entry.judge);
+            let now = clock::moment();
             let before = judge.holding(now).revision;
             let written = match &reply {
                 Reply::Written(lease) => Some((lease.version, sent)),
                 Reply::Read(_) | Reply::Conflict => None,
             };
             errand.heard(&mut judge, reply, now);
-            if renews {
-                case.renewing.send_replace(None);
-                case.renewed.send_replace(written);
+            if is_renewal {
+                entry.renewing.send_replace(None);
+                entry.renewed.send_replace(written);
             }
-            // What an answer has shown first is no news when the watch brings it, and not every
-            // verdict reaches the registrar.
-            if !contends && judge.holding(now).revision != before {
-                lock(&self.hints).changed(case.election.clone());
+            // Notify now: the watch event for this version will not count as a change, and not
+            // every result reaches the caller.
+            if !is_acquire && judge.holding(now).revision != before {
+                lock(&self.hints).changed(entry.election.clone());
             }
         }
     }
 
-    async fn read(&self, case: &Case) -> Result<Reply<Document>, StoreError> {
-        // Without a resourceVersion, no API server answers from its cache.
-        let answer = self.api.get(&format!("{}/{}", self.path(), case.name)).await?;
-        match answer.status {
-            StatusCode::OK => Ok(Reply::Read(Some(case.meaning(answer.body, answer.date)?))),
-            // What stands before the API server may say 404 for reasons of its own.
-            StatusCode::NOT_FOUND if answer.body["reason"] == "NotFound" => Ok(Reply::Read(None)),
-            _ => Err(self.refusal(case, &answer)),
-        }
-    }
-
-    async fn change(
+    /// Whether a read that starts now shows this tenure as the holder.
+    pub(crate) async fn is_current(
         &self,
-        case: &Case,
+        election: &ElectionName,
+        token: Token,
+    ) -> Result<bool, StoreError> {
+        let holding = self.run(&self.entry(election), Wish::Look).await?.holding;
+        Ok(holding.holder.is_some_and(|(_, leader)| leader.token == token))
+    }
+
+    /// Parses a version of the Lease, and notes the annotations that do not decide who holds it.
+    fn decode(
+        &self,
+        entry: &LeaseEntry,
+        object: Json,
+        date: Option<Timestamp>,
+    ) -> Result<Lease<Document>, StoreError> {
+        let lease = entry.parse(object, date)?;
+        if let Some(runs) = object::annotation(&lease.document, object::RUNS) {
+            *lock(&entry.runs) = Some(runs.to_owned());
+        }
+        let requested = object::annotation(&lease.document, object::RESIGN);
+        if requested.and_then(|token| token.parse().ok()) == Some(lease.token.get())
+            && lock(&entry.handover).replace(lease.token) != Some(lease.token)
+        {
+            lock(&self.hints).changed(entry.election.clone());
+        }
+        Ok(lease)
+    }
+
+    async fn read(&self, entry: &LeaseEntry) -> Result<Reply<Document>, StoreError> {
+        // Without a resourceVersion, the read bypasses the API server's cache.
+        let response = self.api.get(&format!("{}/{}", self.path(), entry.name)).await?;
+        match response.status {
+            StatusCode::OK => {
+                Ok(Reply::Read(Some(self.decode(entry, response.body, response.date)?)))
+            }
+            // A proxy in front of the API server may return 404 for other reasons.
+            StatusCode::NOT_FOUND if response.body["reason"] == "NotFound" => Ok(Reply::Read(None)),
+            _ => Err(self.refusal(entry, &response)),
+        }
+    }
+
+    async fn update(
+        &self,
+        entry: &LeaseEntry,
         before: &Json,
         edit: &Edit,
     ) -> Result<Reply<Document>, StoreError> {
-        let after = object::edited(before, &case.full_name, edit, clock::stamp());
-        let after = after.map_err(|why| StoreError::Refused { why })?;
-        self.write(case, Method::PUT, &format!("{}/{}", self.path(), case.name), &after).await
+        let after = object::edited(before, &entry.full_name, edit, clock::stamp());
+        let mut after = after.map_err(|why| StoreError::Refused { why })?;
+        if matches!(edit, Edit::Restore(_)) {
+            entry.restore_runs(&mut after);
+        }
+        self.write(entry, Method::PUT, &format!("{}/{}", self.path(), entry.name), &after).await
     }
 
     async fn write(
         &self,
-        case: &Case,
+        entry: &LeaseEntry,
         method: Method,
         path: &str,
         object: &Json,
     ) -> Result<Reply<Document>, StoreError> {
         let is_new = method == Method::POST;
-        let answer = self.api.call(method, path, Some(object)).await?;
-        match answer.status {
+        let response = self.api.call(method, path, Some(object)).await?;
+        match response.status {
             StatusCode::OK | StatusCode::CREATED => {
-                Ok(Reply::Written(case.meaning(answer.body, answer.date)?))
+                Ok(Reply::Written(self.decode(entry, response.body, response.date)?))
             }
             StatusCode::CONFLICT => Ok(Reply::Conflict),
-            // The Lease is gone, and perhaps its namespace: a read tells.
+            // The Lease was deleted, perhaps with its namespace. The next read shows which.
             StatusCode::NOT_FOUND if !is_new => Ok(Reply::Conflict),
             StatusCode::NOT_FOUND => {
                 let namespace = &self.namespace;
                 let why =
-                    format!("there is no namespace {namespace}: make it, or name another one");
+                    format!("there is no namespace {namespace}: create it, or name another one");
                 Err(StoreError::Refused { why })
             }
-            _ => Err(self.refusal(case, &answer)),
+            _ => Err(self.refusal(entry, &response)),
         }
     }
 
-    fn refusal(&self, case: &Case, answer: &Answer) -> StoreError {
-        let rights = format!("create on leases, and get, watch and update on {}", case.name);
-        self.api.refusal(answer, &rights)
+    fn refusal(&self, entry: &LeaseEntry, response: &ApiResponse) -> StoreError {
+        let rights = format!("create on leases, and get, watch and update on {}", entry.name);
+        self.api.refusal(response, &rights)
     }
 
-    /// An event of a watch.
-    pub(crate) fn told(&self, object: Json, is_deleted: bool, date: Option<Timestamp>) {
-        let Some(case) = lock(&self.followed).get(object::full_name(&object)).cloned() else {
+    /// Handles a watch event.
+    pub(crate) fn on_watch_event(&self, object: Json, is_deleted: bool, date: Option<Timestamp>) {
+        let Some(entry) = lock(&self.followed).get(object::full_name(&object)).cloned() else {
             return;
         };
         self.api.note_contact();
-        let is_news = match case.meaning(object, date) {
-            Ok(lease) if !is_deleted => lock(&case.judge).told(lease, clock::moment()),
+        let has_changed = match self.decode(&entry, object, date) {
+            Ok(lease) if !is_deleted => lock(&entry.judge).told(lease, clock::moment()),
             _ => true,
         };
-        if is_news {
-            lock(&self.hints).changed(case.election.clone());
+        if has_changed {
+            lock(&self.hints).changed(entry.election.clone());
         }
     }
 
-    /// The elections behind the prefix; without one, also those of other electors.
+    /// The elections with the prefix; without one, also those of other electors.
     pub(crate) async fn list(&self) -> Result<Vec<ElectionName>, StoreError> {
-        let (mut all, mut from) = (Vec::new(), String::new());
+        let mut all = Vec::new();
+        let mut cursor = String::new();
         loop {
-            let answer =
-                self.api.get(&format!("{}?limit=500&continue={from}", self.path())).await?;
-            if answer.status != StatusCode::OK {
-                return Err(self.api.refusal(&answer, "list and get on leases"));
+            let response =
+                self.api.get(&format!("{}?limit=500&continue={cursor}", self.path())).await?;
+            if response.status != StatusCode::OK {
+                return Err(self.api.refusal(&response, "list and get on leases"));
             }
-            let leases = answer.body["items"].as_array().into_iter().flatten();
+            let leases = response.body["items"].as_array().into_iter().flatten();
             all.extend(
-                leases.filter_map(|it| names::election(&self.prefix, object::full_name(it))),
+                leases.filter_map(|lease| names::election(&self.prefix, object::full_name(lease))),
             );
-            match answer.body["metadata"]["continue"].as_str() {
+            match response.body["metadata"]["continue"].as_str() {
                 None | Some("") => return Ok(all),
-                Some(next) => from = utf8_percent_encode(next, NON_ALPHANUMERIC).to_string(),
+                Some(next) => cursor = utf8_percent_encode(next, NON_ALPHANUMERIC).to_string(),
             }
         }
     }
 }
 
-impl Case {
+impl LeaseEntry {
+    fn restore_runs(&self, lease: &mut Json) {
+        if object::annotation(lease, object::RUNS).is_none() {
+            object::annotate(lease, object::RUNS, lock(&self.runs).clone());
+        }
+    }
+
     /// Waits for the renewal in flight, since a second write of the same version must conflict with
     /// it. But its connection may be dead, so after `hedge_delay` one more is sent all the same.
     /// A write that was sent after `asked` and has succeeded ends the wait: it serves the caller too.
@@ -273,20 +334,16 @@ impl Case {
         {}
     }
 
-    fn meaning(
-        &self,
-        object: Json,
-        date: Option<Timestamp>,
-    ) -> Result<Lease<Document>, StoreError> {
-        let (name, its) = (&self.name, object::full_name(&object));
-        // A Lease that somebody has made beforehand has no annotation yet.
-        let is_other = its != self.full_name
-            && (its != name || object::annotation(&object, object::TOKEN).is_some());
-        let lease = match is_other {
-            true => Err(format!(
-                "the Lease {name} holds the election {its}: give this one another name"
-            )),
-            false => object::read(object, &self.election, date),
+    fn parse(&self, object: Json, date: Option<Timestamp>) -> Result<Lease<Document>, StoreError> {
+        let name = &self.name;
+        let stored = object::full_name(&object);
+        // A Lease that was created in advance has no annotations yet.
+        let is_other = stored != self.full_name
+            && (stored != name || object::annotation(&object, object::TOKEN).is_some());
+        let lease = if is_other {
+            Err(format!("the Lease {name} holds the election {stored}: give this one another name"))
+        } else {
+            object::read(object, &self.election, date)
         };
         lease.map_err(|why| StoreError::Refused { why })
     }

@@ -1,18 +1,20 @@
-//! Elections on the Leases of Kubernetes. `docs/stores/kubernetes.md` says what holds, and
-//! `internals/stores.md` what a Lease keeps.
+//! Leader election on Kubernetes Leases. `docs/stores/kubernetes.md` has the guarantees, and
+//! `internals/stores.md` the stored format.
 //!
-//! The API server ends no lease: [`tenure_core::backend::judge`] decides every read and write, and
-//! this crate carries them out. Its client is our own, because the usual one makes every program
-//! that links it choose a version of Kubernetes.
+//! The API server does not expire leases: [`tenure_core::backend::judge`] decides every read and
+//! write, and this crate executes them. It has its own client, because kube-rs makes every program
+//! that links it choose a Kubernetes version.
 
 mod api;
 mod clock;
 mod config;
 mod dial;
+mod label;
 mod leases;
 mod login;
 mod names;
 mod object;
+mod publisher;
 mod service;
 mod store;
 mod tls;
@@ -26,52 +28,63 @@ use hyper::StatusCode;
 use tenure_core::backend::{Backend, Capabilities, Connect, ConnectError, Guarantee, StoreError};
 use tokio::time::{Instant, sleep};
 
-use api::{Api, RESTART};
-use config::Surroundings;
+use api::{Api, STARTUP_GRACE};
+use config::Environment;
+use label::PodLabel;
 use leases::Leases;
-use service::Service;
+use publisher::{Pointer, Publisher};
+use service::EndpointSlice;
 use store::Kubernetes;
 use url::Target;
 
-/// Between two attempts to reach an API server.
-const PAUSE: Duration = Duration::from_millis(200);
+/// Delay between attempts to reach the API server.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Connects to the API server of this pod, or of a kubeconfig.
 ///
 /// # Errors
-/// [`ConnectError`], with what to do about it: a URL or a kubeconfig that cannot be used, nobody
-/// there, a login that is not accepted.
+/// [`ConnectError`], with a remedy: the URL or kubeconfig is invalid, the server is unreachable, or
+/// it rejects the credentials.
 pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
     let target = Target::parse(&connect.url)?;
     let unusable = |why| ConnectError::Unusable { store: String::from("Kubernetes"), why };
-    let access = config::find(&target, &Surroundings::of_this_process()).map_err(unusable)?;
-    let namespace = target.namespace.unwrap_or_else(|| access.namespace.clone());
+    let access = config::find(&target, &Environment::current()).map_err(unusable)?;
+    let pod_namespace = access.namespace.clone();
+    let namespace = target.namespace.unwrap_or_else(|| pod_namespace.clone());
     names::label("the namespace", &namespace).map_err(unusable)?;
-    // A little less than what the caller waits, so that the reason is heard and not only that
-    // there was no answer.
+    // Slightly shorter than the caller's timeout, so that it gets the cause of a failure.
     let limit = connect.timeout.min(connect.ttl.get()) * 9 / 10;
     let api = Api::new(access, limit, connect.ttl.get() * 9 / 10).await.map_err(unusable)?;
-    greet(&api, connect.timeout).await?;
+    probe(&api, connect.timeout).await?;
     let leases = Arc::new(Leases::new(api, namespace, target.prefix, connect.ttl));
-    let service = target.service.map(|route| Service::new(route, Arc::clone(&leases)));
-    let service = service.transpose().map_err(unusable)?;
-    Ok(Arc::new(Kubernetes::new(leases, service, capabilities())))
+    let slice = target.service.map(|route| {
+        EndpointSlice::new(route, &pod_namespace, Arc::clone(&leases)).map(Pointer::Slice)
+    });
+    let label = target
+        .label
+        .map(|label| PodLabel::new(label, &pod_namespace, Arc::clone(&leases)).map(Pointer::Label));
+    let mut publishers = Vec::new();
+    for pointer in slice.into_iter().chain(label) {
+        publishers.push(Publisher::new(pointer.map_err(unusable)?, connect.ttl.get()));
+    }
+    Ok(Arc::new(Kubernetes::new(leases, publishers, capabilities())))
 }
 
-/// Asks what every user may ask who has logged in. Rights can be limited to single Leases, so
-/// nothing tells about them before an election is named.
-async fn greet(api: &Api, timeout: Duration) -> Result<(), ConnectError> {
-    let (store, begun) = (format!("Kubernetes at {}", api.server()), Instant::now());
+/// Sends a discovery request, which every authenticated user may. Rights can be limited to single
+/// Leases, so they cannot be checked before an election is named.
+async fn probe(api: &Api, timeout: Duration) -> Result<(), ConnectError> {
+    let store = format!("Kubernetes at {}", api.server());
+    let started = Instant::now();
     loop {
         let (why, is_refusal) = match api.get("/apis/coordination.k8s.io/v1").await {
-            Ok(answer) if answer.body["kind"] == "APIResourceList" => return Ok(()),
-            Ok(answer)
-                if matches!(answer.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) =>
+            Ok(response) if response.body["kind"] == "APIResourceList" => return Ok(()),
+            Ok(response)
+                if matches!(response.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) =>
             {
-                (api.not_logged_in(&answer), true)
+                (api.auth_error(&response), true)
             }
-            Ok(answer) => {
-                let status = answer.status;
+            Ok(response) => {
+                let status = response.status;
                 let why = format!("it has no Leases ({status}): is that an API server's address?");
                 return Err(ConnectError::Unusable { store, why });
             }
@@ -79,15 +92,14 @@ async fn greet(api: &Api, timeout: Duration) -> Result<(), ConnectError> {
             Err(StoreError::Unavailable { why }) => (why, false),
             Err(other) => (other.to_string(), false),
         };
-        match is_refusal {
-            true if begun.elapsed() + PAUSE >= RESTART.min(timeout / 2) => {
-                return Err(ConnectError::Unusable { store, why });
-            }
-            false if begun.elapsed() + PAUSE >= timeout / 2 => {
-                return Err(ConnectError::Unavailable { store, why });
-            }
-            _ => sleep(PAUSE).await,
+        let next_attempt = started.elapsed() + RETRY_DELAY;
+        if is_refusal && next_attempt >= STARTUP_GRACE.min(timeout / 2) {
+            return Err(ConnectError::Unusable { store, why });
         }
+        if next_attempt >= timeout / 2 {
+            return Err(ConnectError::Unavailable { store, why });
+        }
+        sleep(RETRY_DELAY).await;
     }
 }
 

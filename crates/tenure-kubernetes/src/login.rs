@@ -1,4 +1,4 @@
-//! Credentials, kept fresh in the background: no renewal waits for a plugin while the old ones work.
+//! Credentials, refreshed in the background so that renewals do not wait for a plugin.
 
 use core::time::Duration;
 use std::{process::Stdio, sync::Arc};
@@ -18,24 +18,24 @@ use tokio::{
 };
 
 use crate::{
-    config::{Access, Plugin, Source},
+    config::{ClusterConfig, Plugin, Source},
     tls,
 };
 
-/// Files are read again after so long, as client-go reads them.
-const FILES_LAST: Duration = Duration::from_secs(60);
-/// Between two attempts, however many requests are rejected.
-const PAUSE: Duration = Duration::from_secs(1);
-const PLUGIN_TAKES: Duration = Duration::from_secs(30);
-const PLUGIN_SAYS: u64 = 1 << 20;
+/// How often credential files are reloaded, as in client-go.
+const FILE_RELOAD_INTERVAL: Duration = Duration::from_secs(60);
+/// Minimum time between refreshes, however many requests are rejected.
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+const PLUGIN_TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_PLUGIN_OUTPUT: u64 = 1 << 20;
 
-/// What a request shows.
+/// The credentials for a request.
 #[derive(Debug, Clone)]
 pub(crate) struct Credentials {
     pub(crate) bearer: Option<HeaderValue>,
     pub(crate) tls: Arc<ClientConfig>,
-    /// Why there are no newer ones.
-    pub(crate) trouble: Option<String>,
+    /// Why the last refresh failed.
+    pub(crate) refresh_error: Option<String>,
 }
 
 #[derive(Debug)]
@@ -46,23 +46,27 @@ pub(crate) struct Login {
 }
 
 impl Login {
-    pub(crate) async fn new(access: Arc<Access>) -> Result<Self, String> {
-        let (first, mut lasts) = load(&access).await?;
+    pub(crate) async fn new(access: Arc<ClusterConfig>) -> Result<Self, String> {
+        let (first, mut refresh_after) = load(&access).await?;
         let (publish, current) = watch::channel(first);
         let rejected = Arc::new(Notify::new());
-        let (mut refresher, asked) = (JoinSet::new(), Arc::clone(&rejected));
+        let mut refresher = JoinSet::new();
+        let on_rejected = Arc::clone(&rejected);
         refresher.spawn(async move {
             loop {
-                let _ = timeout(lasts, asked.notified()).await;
+                let _ = timeout(refresh_after, on_rejected.notified()).await;
                 match load(&access).await {
-                    Ok((fresh, time)) => (_, lasts) = (publish.send_replace(fresh), time),
+                    Ok((fresh, time)) => {
+                        publish.send_replace(fresh);
+                        refresh_after = time;
+                    }
                     Err(why) => {
                         tracing::debug!(%why, "no new credentials for Kubernetes");
-                        publish.send_modify(|old| old.trouble = Some(why));
-                        lasts = PAUSE * 10;
+                        publish.send_modify(|old| old.refresh_error = Some(why));
+                        refresh_after = MIN_REFRESH_INTERVAL * 10;
                     }
                 }
-                sleep(PAUSE).await;
+                sleep(MIN_REFRESH_INTERVAL).await;
             }
         });
         Ok(Self { current, rejected, _refresher: refresher })
@@ -72,7 +76,7 @@ impl Login {
         self.current.borrow().clone()
     }
 
-    /// The server has rejected the credentials: waits for an attempt to get others.
+    /// Triggers a refresh after the server rejected the credentials, and waits for its result.
     pub(crate) async fn refresh(&self) {
         let mut current = self.current.clone();
         current.mark_unchanged();
@@ -82,10 +86,10 @@ impl Login {
     }
 }
 
-/// Credentials, and after how long to get the next ones.
-async fn load(access: &Access) -> Result<(Credentials, Duration), String> {
-    let (token, identity, lasts) = match &access.plugin {
-        None => (access.token.clone(), access.identity.clone(), FILES_LAST),
+/// Loads credentials, and returns them with the time until the next refresh.
+async fn load(access: &ClusterConfig) -> Result<(Credentials, Duration), String> {
+    let (token, identity, refresh_after) = match &access.plugin {
+        None => (access.token.clone(), access.identity.clone(), FILE_RELOAD_INTERVAL),
         Some(plugin) => {
             let failed = |why| format!("the exec plugin {} {why}", plugin.command.display());
             let status = run(plugin, access).await.map_err(failed)?;
@@ -99,76 +103,79 @@ async fn load(access: &Access) -> Result<(Credentials, Duration), String> {
     };
     let bearer = token.map(|token| token.read(bearer)).transpose()?;
     let tls = Arc::new(tls::config(access, identity.as_ref())?);
-    Ok((Credentials { bearer, tls, trouble: None }, lasts))
+    Ok((Credentials { bearer, tls, refresh_error: None }, refresh_after))
 }
 
 fn bearer(bytes: &[u8]) -> Result<HeaderValue, String> {
     let text = saved_text(bytes).unwrap_or_default();
     let token = Some(text.trim())
-        .filter(|it| !it.is_empty() && it.bytes().all(|byte| byte.is_ascii_graphic()));
+        .filter(|token| !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic()));
     let header = token.and_then(|token| HeaderValue::try_from(format!("Bearer {token}")).ok());
     let mut header = header.ok_or("should hold one token, and nothing else")?;
     header.set_sensitive(true);
     Ok(header)
 }
 
-/// Most of the time that a plugin's credentials have left. Without an end they last until they are rejected.
+/// Three quarters of the remaining lifetime. Credentials without an expiry are used until they are
+/// rejected.
 fn lifetime(status: &Json) -> Duration {
     let end = status["expirationTimestamp"].as_str().and_then(|end| end.parse::<Timestamp>().ok());
     let Some(end) = end else { return Duration::MAX };
-    Duration::try_from(end.duration_since(Timestamp::now())).map_or(FILES_LAST, |left| left / 4 * 3)
+    Duration::try_from(end.duration_since(Timestamp::now()))
+        .map_or(FILE_RELOAD_INTERVAL, |left| left / 4 * 3)
 }
 
-/// The `status` that a plugin prints.
-async fn run(plugin: &Plugin, access: &Access) -> Result<Json, String> {
+/// Runs a plugin, and returns the `status` that it prints.
+async fn run(plugin: &Plugin, access: &ClusterConfig) -> Result<Json, String> {
     let mut spec = json!({"interactive": false});
     if let Some(settings) = &plugin.cluster_settings {
-        let issuers =
-            access.issuers.as_ref().map(|it| it.read(|bytes| Ok(BASE64_STANDARD.encode(bytes))));
+        let ca_certs = access
+            .ca_certs
+            .as_ref()
+            .map(|source| source.read(|bytes| Ok(BASE64_STANDARD.encode(bytes))));
         spec["cluster"] = json!({
             "server": access.server.to_string().trim_end_matches('/'),
             "tls-server-name": access.server_name,
-            "insecure-skip-tls-verify": access.trusts_anybody,
-            "certificate-authority-data": issuers.transpose()?,
+            "insecure-skip-tls-verify": access.skip_tls_verify,
+            "certificate-authority-data": ca_certs.transpose()?,
             "config": settings,
         });
     }
-    let about = json!({"apiVersion": plugin.version, "kind": "ExecCredential", "spec": spec});
+    let exec_info = json!({"apiVersion": plugin.version, "kind": "ExecCredential", "spec": spec});
     let mut command = Command::new(&plugin.command);
     command.args(plugin.arguments.iter().map(|argument| argument.expose()));
     command.envs(plugin.variables.iter().map(|(name, value)| (name, value.expose())));
-    command.env("KUBERNETES_EXEC_INFO", about.to_string()).kill_on_drop(true);
-    // The plugin's complaints go to the user, as with kubectl; in a message of ours they could
-    // carry secrets far.
+    command.env("KUBERNETES_EXEC_INFO", exec_info.to_string()).kill_on_drop(true);
+    // Pass stderr through, as kubectl does. In our error messages it could leak secrets.
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit());
     let mut child = command.spawn().map_err(|error| {
-        let hint = plugin.install_hint.as_deref().unwrap_or("install it, or mend the kubeconfig");
+        let hint = plugin.install_hint.as_deref().unwrap_or("install it, or fix the kubeconfig");
         format!("cannot be started: {error}; {}", hint.trim())
     })?;
-    let ran = async { (all_of(child.stdout.take()).await, child.wait().await) };
-    let ran = timeout(PLUGIN_TAKES, ran).await;
-    let (said, ended) = ran.map_err(|_| format!("has not ended within {PLUGIN_TAKES:?}"))?;
+    let ran = async { (read_all(child.stdout.take()).await, child.wait().await) };
+    let ran = timeout(PLUGIN_TIMEOUT, ran).await;
+    let (output, exit) = ran.map_err(|_| format!("has not ended within {PLUGIN_TIMEOUT:?}"))?;
     // A program that reaps all its children, as `tenure run` does, leaves no status to wait for.
-    if let Some(status) = ended.ok().filter(|status| !status.success()) {
-        return Err(format!("has failed ({status}): see whether kubectl can log in"));
+    if let Some(status) = exit.ok().filter(|status| !status.success()) {
+        return Err(format!("has failed ({status}): check whether kubectl can log in"));
     }
-    let said = saved_text(&said).and_then(|said| serde_json::from_str::<Json>(&said).ok());
-    let status = said.map(|said| said["status"].clone());
-    let is_whole = |status: &Json| {
+    let output = saved_text(&output).and_then(|output| serde_json::from_str::<Json>(&output).ok());
+    let status = output.map(|output| output["status"].clone());
+    let has_credentials = |status: &Json| {
         ["token", "clientKeyData"]
             .iter()
             .any(|key| status[key].as_str().is_some_and(|text| !text.is_empty()))
     };
     status
-        .filter(is_whole)
-        .ok_or_else(|| "has printed no credentials: see whether kubectl can log in".into())
+        .filter(has_credentials)
+        .ok_or_else(|| "has printed no credentials: check whether kubectl can log in".into())
 }
 
-async fn all_of(pipe: Option<impl AsyncRead + Unpin>) -> Vec<u8> {
+async fn read_all(pipe: Option<impl AsyncRead + Unpin>) -> Vec<u8> {
     let mut bytes = Vec::new();
     if let Some(pipe) = pipe {
-        // What is cut short is no JSON.
-        let _ = pipe.take(PLUGIN_SAYS).read_to_end(&mut bytes).await;
+        // Truncated output fails to parse as JSON.
+        let _ = pipe.take(MAX_PLUGIN_OUTPUT).read_to_end(&mut bytes).await;
     }
     bytes
 }

@@ -1,16 +1,16 @@
-//! What elections are called as Leases.
+//! Maps election names to Lease names.
 
 use tenure_core::{CandidateId, ElectionName};
 
-/// Of the name of a Lease.
-const LONGEST: usize = 253;
+/// Maximum length of an object's name.
+const MAX_NAME_LEN: usize = 253;
 
-/// The election's name behind the prefix. Prefixes have no dots, so two of them share no name.
+/// The election's name with the prefix. Prefixes have no dots, so names cannot collide.
 pub(crate) fn full(prefix: &str, election: &ElectionName) -> String {
     if prefix.is_empty() { election.to_string() } else { format!("{prefix}.{election}") }
 }
 
-/// The other way.
+/// The inverse of [`full`].
 pub(crate) fn election(prefix: &str, full: &str) -> Option<ElectionName> {
     let name =
         if prefix.is_empty() { full } else { full.strip_prefix(prefix)?.strip_prefix('.')? };
@@ -19,7 +19,7 @@ pub(crate) fn election(prefix: &str, full: &str) -> Option<ElectionName> {
 
 /// The Lease of a full name: that name where Kubernetes allows it, so that other electors find it.
 pub(crate) fn lease(full: &str) -> String {
-    if full.len() <= LONGEST && full.split('.').all(is_word) {
+    if is_subdomain(full) {
         return full.to_owned();
     }
     let words = full.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
@@ -34,17 +34,23 @@ pub(crate) fn hash(text: &str) -> u64 {
     text.bytes().fold(0xcbf2_9ce4_8422_2325, step)
 }
 
-fn is_word(text: &str) -> bool {
+pub(crate) fn is_subdomain(text: &str) -> bool {
+    text.len() <= MAX_NAME_LEN && text.split('.').all(is_dns_label)
+}
+
+fn is_dns_label(text: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     !text.is_empty() && text.bytes().all(is_allowed) && text.trim_matches('-') == text
 }
 
-/// Checks a name that Kubernetes wants as one label of DNS.
+/// Validates a DNS label.
 pub(crate) fn label(what: &str, text: &str) -> Result<(), String> {
-    if text.len() <= 63 && is_word(text) {
+    if text.len() <= 63 && is_dns_label(text) {
         return Ok(());
     }
-    Err(format!("{what} {text:?} must be 1 to 63 small letters and digits, with - between them"))
+    Err(format!(
+        "{what} {text:?} must be 1 to 63 lowercase letters and digits, with - between them"
+    ))
 }
 
 /// Another elector's identity, which may be any text, as the id of a candidate.
@@ -59,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_stay_where_they_can_and_differ_where_they_cannot() {
+    fn valid_names_are_kept_and_others_do_not_collide() {
         for name in ["nightly", "kube-scheduler", "80807133.tutorial.kubebuilder.io"] {
             assert_eq!(lease(name), name);
         }
@@ -72,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_sees_its_own_elections_alone() {
+    fn a_prefix_matches_only_its_own_elections() {
         let name = ElectionName::new("eu/x").unwrap();
         assert_eq!(election("shop", &full("shop", &name)), Some(name.clone()));
         assert_eq!(election("shop", &full("shop-eu", &name)), None);

@@ -1,4 +1,4 @@
-//! A Lease as JSON: what it means, and how it is changed.
+//! Parses and edits the JSON of a Lease.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use tenure_core::{
 
 use crate::names;
 
-/// A Lease as the API server gave it.
+/// A Lease as the API server returned it.
 pub(crate) type Document = Arc<Json>;
 
 const ELECTION: &str = "tenure/election";
@@ -26,11 +26,14 @@ const TRANSITIONS: &str = "tenure/transitions";
 const RECORD: &str = "tenure/record";
 const NEXT: &str = "tenure/next";
 const SLOT: &str = "tenure/slot";
+pub(crate) const RUNS: &str = "tenure/runs";
+/// The token of the tenure whose holder is asked to resign.
+pub(crate) const RESIGN: &str = "tenure/resign";
 
 /// The holder of a Lease that was deleted or overwritten. Other electors wait only for a named holder.
-const NAMELESS: &str = "tenure-waits-out-a-deleted-lease";
-/// By how much clocks may differ before a living holder is shown as gone, until its next renewal.
-const SKEW: Duration = Duration::from_secs(5);
+const PLACEHOLDER_HOLDER: &str = "tenure-waits-out-a-deleted-lease";
+/// The clock skew tolerated before a live holder is shown as gone, until its next renewal.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(5);
 
 pub(crate) fn annotation<'a>(object: &'a Json, name: &str) -> Option<&'a str> {
     object["metadata"]["annotations"][name].as_str()
@@ -47,33 +50,36 @@ pub(crate) fn version(object: &Json) -> Option<u64> {
     object["metadata"]["resourceVersion"].as_str()?.parse().ok()
 }
 
-/// What a Lease says. `date` is the API server's time of day.
+/// Parses a Lease. `date` is the API server's wall-clock time.
 pub(crate) fn read(
     object: Json,
     election: &ElectionName,
     date: Option<Timestamp>,
 ) -> Result<Lease<Document>, String> {
-    let (about, spec) = (&object["metadata"], &object["spec"]);
+    let metadata = &object["metadata"];
+    let spec = &object["spec"];
     let version = version(&object)
-        .ok_or("a Lease has a resourceVersion that is no number, so it gives no tokens")?;
+        .ok_or("the Lease's resourceVersion is not a number, so no token can be derived from it")?;
     let number = |name| annotation(&object, name).and_then(|text| text.parse::<i64>().ok());
     let granted = number(TOKEN).and_then(|token| u64::try_from(token).ok()).unwrap_or(0);
-    let strangers = transitions(&object).saturating_sub(number(TRANSITIONS).unwrap_or(-1));
-    let token = Token::new(granted.saturating_add(u64::try_from(strangers).unwrap_or(0)));
-    let holder = holder(&object, token, strangers == 0);
-    // The holder's clock has written the one, and an API server's the others.
-    let managers = about["managedFields"].as_array().into_iter().flatten();
-    let written = managers.map(|it| &it["time"]).chain([&spec["renewTime"]]).filter_map(time).max();
+    let foreign_grants = transitions(&object).saturating_sub(number(TRANSITIONS).unwrap_or(-1));
+    let token = Token::new(granted.saturating_add(u64::try_from(foreign_grants).unwrap_or(0)));
+    let holder = holder(&object, token, foreign_grants == 0);
+    // `renewTime` is from the holder's clock, and `managedFields` from an API server's.
+    let managers = metadata["managedFields"].as_array().into_iter().flatten();
+    let written =
+        managers.map(|manager| &manager["time"]).chain([&spec["renewTime"]]).filter_map(time).max();
     let age =
         date.zip(written).and_then(|(date, written)| date.duration_since(written).try_into().ok());
     Ok(Lease {
-        object: about["uid"].to_string(),
+        object: metadata["uid"].to_string(),
         version,
         stamp: spec.to_string(),
         holder,
         token,
         slot: annotation(&object, SLOT).and_then(|text| Slot::from_text(election, text)),
-        looks_abandoned: age.is_some_and(|age: Duration| age > stated(&object).get() + SKEW),
+        looks_abandoned: age
+            .is_some_and(|age: Duration| age > lease_duration(&object).get() + MAX_CLOCK_SKEW),
         document: Arc::new(object),
     })
 }
@@ -82,7 +88,7 @@ pub(crate) fn read(
 fn holder(object: &Json, token: Token, is_ours: bool) -> Holder {
     let spec = &object["spec"];
     let identity = spec["holderIdentity"].as_str().unwrap_or_default();
-    // Kubelets and API servers write no acquireTime into the Leases that show that they live.
+    // The heartbeat Leases of kubelets and API servers have no acquireTime.
     let since = time(&spec["acquireTime"]).or(time(&object["metadata"]["creationTimestamp"]));
     let since = since.and_then(|time| u64::try_from(time.as_microsecond()).ok());
     let since = WallTime::from_micros(since.unwrap_or(0));
@@ -93,12 +99,13 @@ fn holder(object: &Json, token: Token, is_ours: bool) -> Holder {
         (Some((session, leader)), _) if identity == identity_of(leader.id.as_str(), session) => {
             Holder::Candidate(session, leader)
         }
-        // A release takes the record out. So somebody else has changed the holder, who does not know yet.
+        // A release removes the record. So a third party cleared the holder, which may still be
+        // working.
         (Some((_, leader)), None) => Holder::Nameless(leader.ttl.get()),
-        _ if identity == NAMELESS => Holder::Nameless(stated(object).get()),
+        _ if identity == PLACEHOLDER_HOLDER => Holder::Nameless(lease_duration(object).get()),
         (own, Some(id)) => {
             let process = Incarnation::from_random(names::hash(identity));
-            let ttl = own.map_or(Ttl::MIN, |(_, leader)| leader.ttl).max(stated(object));
+            let ttl = own.map_or(Ttl::MIN, |(_, leader)| leader.ttl).max(lease_duration(object));
             let leader = Leader { id, value: Value::default(), token, ttl, since };
             Holder::Stranger(SessionId { process, number: 0 }, leader)
         }
@@ -113,7 +120,7 @@ fn holder(object: &Json, token: Token, is_ours: bool) -> Holder {
     }
 }
 
-/// Differs at each start: client-go leads on at once where it finds its own identity.
+/// Unique per process start: client-go resumes at once if it finds its own identity.
 fn identity_of(id: &str, session: SessionId) -> String {
     format!("{id}_{:016x}.{}", session.process.get(), session.number)
 }
@@ -122,27 +129,28 @@ fn transitions(object: &Json) -> i64 {
     object["spec"]["leaseTransitions"].as_i64().unwrap_or(0)
 }
 
-fn stated(object: &Json) -> Ttl {
+fn lease_duration(object: &Json) -> Ttl {
     let seconds = object["spec"]["leaseDurationSeconds"].as_u64().unwrap_or(15);
     Ttl::new(Duration::from_secs(seconds.max(1))).unwrap_or(Ttl::MAX)
 }
 
-fn seconds_to_state(believed: Duration) -> Json {
-    json!((believed + SLACK).as_millis().div_ceil(1_000))
+fn duration_seconds(ttl: Duration) -> Json {
+    json!((ttl + SLACK).as_millis().div_ceil(1_000))
 }
 
 fn time(text: &Json) -> Option<Timestamp> {
     text.as_str()?.parse().ok()
 }
 
-/// With the six decimals that the API server demands.
+/// Formats a time with the six decimals that the API server requires.
 pub(crate) fn time_text(time: WallTime) -> String {
-    let time =
-        i64::try_from(time.as_micros()).ok().and_then(|it| Timestamp::from_microsecond(it).ok());
+    let time = i64::try_from(time.as_micros())
+        .ok()
+        .and_then(|micros| Timestamp::from_microsecond(micros).ok());
     format!("{:.6}", time.unwrap_or_default())
 }
 
-/// A Lease that is to be made.
+/// Builds a new Lease.
 pub(crate) fn new(full: &str, estate: &Estate, now: WallTime) -> Json {
     let mut object = json!({
         "apiVersion": "coordination.k8s.io/v1",
@@ -162,8 +170,8 @@ fn restore(object: &mut Json, estate: &Estate, now: &Json) {
     annotate(object, SLOT, estate.slot.as_ref().map(Slot::to_text));
     if let Some(length) = estate.held_for {
         let spec = &mut object["spec"];
-        spec["holderIdentity"] = json!(NAMELESS);
-        spec["leaseDurationSeconds"] = seconds_to_state(length);
+        spec["holderIdentity"] = json!(PLACEHOLDER_HOLDER);
+        spec["leaseDurationSeconds"] = duration_seconds(length);
         spec["renewTime"] = now.clone();
     }
 }
@@ -176,7 +184,8 @@ pub(crate) fn edited(
     edit: &Edit,
     now: WallTime,
 ) -> Result<Json, String> {
-    let (mut object, now) = (before.clone(), json!(time_text(now)));
+    let mut object = before.clone();
+    let now = json!(time_text(now));
     match edit {
         Edit::Grant(..) | Edit::Restore(_) if before["spec"]["strategy"].is_string() => {
             return Err(format!(
@@ -191,20 +200,23 @@ pub(crate) fn edited(
             let count = (transitions(before) + i64::from(!is_first)) % i64::from(i32::MAX);
             let spec = &mut object["spec"];
             spec["holderIdentity"] = json!(identity_of(bid.candidate.as_str(), bid.session));
-            spec["leaseDurationSeconds"] = seconds_to_state(bid.ttl.get());
+            spec["leaseDurationSeconds"] = duration_seconds(bid.ttl.get());
             spec["leaseTransitions"] = json!(count);
-            (spec["acquireTime"], spec["renewTime"]) = (now.clone(), now);
+            spec["acquireTime"] = now.clone();
+            spec["renewTime"] = now;
             annotate(&mut object, ELECTION, Some(full.to_owned()));
             annotate(&mut object, TOKEN, Some(token.to_string()));
             annotate(&mut object, TRANSITIONS, Some(count.to_string()));
             annotate(&mut object, RECORD, Some(json!(Record::of(bid, None)).to_string()));
             annotate(&mut object, NEXT, None);
+            annotate(&mut object, RESIGN, None);
         }
         Edit::Renew => object["spec"]["renewTime"] = now,
         Edit::Release(successor) => {
             let spec = &mut object["spec"];
             // As client-go releases.
-            (spec["holderIdentity"], spec["leaseDurationSeconds"]) = (json!(""), json!(1));
+            spec["holderIdentity"] = json!("");
+            spec["leaseDurationSeconds"] = json!(1);
             spec["renewTime"] = now;
             annotate(&mut object, RECORD, None);
             annotate(&mut object, NEXT, successor.as_ref().map(ToString::to_string));
@@ -234,7 +246,7 @@ mod tests {
 
     const NOON: u64 = 1_798_200_000_000_000;
 
-    fn meaning(object: &Json, seconds_later: i64) -> Lease<Document> {
+    fn parse_at(object: &Json, seconds_later: i64) -> Lease<Document> {
         let mut object = object.clone();
         object["metadata"]["resourceVersion"] = json!("50");
         let date = Timestamp::from_second(1_798_200_000 + seconds_later).ok();
@@ -257,9 +269,9 @@ mod tests {
             .unwrap()
     }
 
-    /// Later releases must read this, and share the Lease with those that write it.
+    /// Later releases must read this format, and share a Lease with those that write it.
     #[test]
-    fn the_stored_form() {
+    fn stored_format_is_stable() {
         let stored = json!({
             "apiVersion": "coordination.k8s.io/v1",
             "kind": "Lease",
@@ -279,7 +291,7 @@ mod tests {
             },
         });
         assert_eq!(held(), stored);
-        let Holder::Candidate(_, leader) = meaning(&stored, 0).holder else { panic!() };
+        let Holder::Candidate(_, leader) = parse_at(&stored, 0).holder else { panic!() };
         assert_eq!((leader.token.get(), leader.since.as_micros()), (40, NOON));
     }
 
@@ -287,24 +299,24 @@ mod tests {
     fn a_record_counts_only_for_its_own_holder() {
         let mut object = held();
         object["spec"]["holderIdentity"] = json!("");
-        assert_eq!(meaning(&object, 0).holder, Holder::Nameless(Ttl::ON_KUBERNETES.get()));
+        assert_eq!(parse_at(&object, 0).holder, Holder::Nameless(Ttl::ON_KUBERNETES.get()));
         object["spec"]["leaseTransitions"] = json!(2);
-        assert_eq!(meaning(&object, 0).holder, Holder::Blank, "client-go's holder was cleared");
+        assert_eq!(parse_at(&object, 0).holder, Holder::Blank, "client-go's holder was cleared");
         object["spec"]["leaseDurationSeconds"] = json!(1);
-        assert_eq!(meaning(&object, 0).holder, Holder::Nobody(None), "client-go has released");
+        assert_eq!(parse_at(&object, 0).holder, Holder::Nobody(None), "client-go has released");
         object["spec"]["holderIdentity"] = json!("pod 7");
-        let Holder::Stranger(_, leader) = meaning(&object, 0).holder else { panic!() };
+        let Holder::Stranger(_, leader) = parse_at(&object, 0).holder else { panic!() };
         assert_eq!((leader.id.as_str(), leader.token.get()), ("pod_7", 42));
     }
 
-    /// `tenure ls` said that it has led since 1970.
+    /// Regression: `tenure ls` showed it as held since 1970.
     #[test]
-    fn without_an_acquire_time_it_is_held_since_it_was_made() {
+    fn creation_time_replaces_missing_acquire_time() {
         let object = json!({
             "metadata": {"creationTimestamp": "2026-12-25T12:00:00Z"},
             "spec": {"holderIdentity": "node-1"},
         });
-        let Holder::Stranger(_, leader) = meaning(&object, 0).holder else { panic!() };
+        let Holder::Stranger(_, leader) = parse_at(&object, 0).holder else { panic!() };
         assert_eq!(leader.since.as_micros(), NOON);
     }
 
@@ -316,10 +328,10 @@ mod tests {
     }
 
     #[test]
-    fn it_looks_abandoned_only_by_both_clocks() {
+    fn abandoned_only_if_both_clocks_agree() {
         let mut object = held();
-        assert!(!meaning(&object, 20).looks_abandoned && meaning(&object, 21).looks_abandoned);
+        assert!(!parse_at(&object, 20).looks_abandoned && parse_at(&object, 21).looks_abandoned);
         object["metadata"]["managedFields"] = json!([{"time": "2026-12-25T12:00:20Z"}]);
-        assert!(!meaning(&object, 21).looks_abandoned);
+        assert!(!parse_at(&object, 21).looks_abandoned);
     }
 }

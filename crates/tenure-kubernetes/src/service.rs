@@ -1,154 +1,161 @@
-//! A Service that follows the leader: its one EndpointSlice names the leader's pod.
+//! A Service that follows the leader: its only EndpointSlice names the leader's pod.
 //!
-//! The slice is a fenced resource. It keeps the token of its last writer, nobody writes over a
-//! higher one, and every write is conditional: a former leader cannot draw the traffic back.
+//! The slice is a fenced resource. It stores the token of its last writer, nobody overwrites a
+//! higher one, and every write is conditional, so a former leader cannot take the traffic back. The
+//! leader's pod owns the slice, so that Kubernetes deletes it before the address is reused.
 
-use core::{net::IpAddr, time::Duration};
-use std::sync::{Arc, Mutex, OnceLock};
+use core::net::IpAddr;
+use std::sync::Arc;
 
 use hyper::{Method, StatusCode};
 use serde_json::{Value as Json, json};
 use tenure_core::{ElectionName, Token, backend::StoreError};
-use tokio::{
-    task::JoinSet,
-    time::{Instant, timeout},
-};
+use tokio::sync::OnceCell;
 
 use crate::{
-    api::lock,
-    dial::silent,
-    leases::Leases,
+    dial::unavailable,
+    leases::{Leases, MAX_ATTEMPTS},
     object::{TOKEN, annotate, annotation},
+    publisher::pod_variable,
     url::Route,
 };
 
-/// For how long a release waits for the slice to be emptied. The successor writes it anyway.
-const FAREWELL: Duration = Duration::from_secs(1);
-/// The token whose tenure has ended: a write of that tenure that comes late must not count.
+/// The token whose tenure has ended. A late write of that tenure must have no effect.
 const ENDED: &str = "tenure/ended";
 
 #[derive(Debug)]
-pub(crate) struct Service {
-    slice: Arc<Slice>,
-    election: OnceLock<ElectionName>,
-    /// The write that is under way.
-    writing: Mutex<JoinSet<()>>,
-}
-
-#[derive(Debug)]
-struct Slice {
+pub(crate) struct EndpointSlice {
     route: Route,
     address: IpAddr,
+    /// The name and uid of this pod, if they are known.
+    pod: Option<(String, String)>,
+    node: Option<String>,
     leases: Arc<Leases>,
-    /// The tenure for which it was last found right, and when.
-    checked: Mutex<Option<(Token, Instant)>>,
-    /// What was said last of a refusal.
-    complaint: Mutex<String>,
+    /// Set once the Service has been checked.
+    checked: OnceCell<()>,
 }
 
-impl Service {
-    pub(crate) fn new(route: Route, leases: Arc<Leases>) -> Result<Self, String> {
-        let address = std::env::var("POD_IP").ok().and_then(|address| address.trim().parse().ok());
-        let address = address.ok_or(
+impl EndpointSlice {
+    pub(crate) fn new(
+        route: Route,
+        pod_namespace: &str,
+        leases: Arc<Leases>,
+    ) -> Result<Self, String> {
+        let address = pod_variable("POD_IP").and_then(|address| address.parse().ok()).ok_or(
             "a service needs the address of this pod in POD_IP: add env: [{name: POD_IP, valueFrom: \
              {fieldRef: {fieldPath: status.podIP}}}] to the container",
         )?;
-        let (checked, complaint, election, writing) = Default::default();
-        Ok(Self {
-            slice: Arc::new(Slice { route, address, leases, checked, complaint }),
-            election,
-            writing,
-        })
+        // The garbage collector takes an owner in another namespace for deleted.
+        let pod = pod_variable("POD_NAME")
+            .zip(pod_variable("POD_UID"))
+            .filter(|_| pod_namespace == leases.namespace);
+        let node = pod_variable("NODE_NAME");
+        Ok(Self { route, address, pod, node, leases, checked: OnceCell::new() })
     }
 
-    /// Tokens of two elections cannot fence one slice.
-    pub(crate) fn serves(&self, election: &ElectionName) -> Result<(), StoreError> {
-        let (first, service) =
-            (self.election.get_or_init(|| election.clone()), &self.slice.route.service);
-        let why =
-            || format!("the service {service} follows {first}: connect without it for {election}");
-        if first == election { Ok(()) } else { Err(StoreError::Refused { why: why() }) }
+    pub(crate) fn service(&self) -> &str {
+        &self.route.service
     }
 
-    /// This process has just been granted or has renewed the tenure. Once in a lease the slice is
-    /// looked at again, since anybody may have deleted it.
-    pub(crate) fn lead(&self, token: Token) {
-        let (slice, mut writing) = (Arc::clone(&self.slice), lock(&self.writing));
-        while writing.try_join_next().is_some() {}
-        let is_fresh =
-            |(of, at): (Token, Instant)| of == token && at.elapsed() < slice.leases.ttl.get();
-        if !writing.is_empty() || lock(&slice.checked).is_some_and(is_fresh) {
-            return;
-        }
-        writing.spawn(async move {
-            match slice.write(token, true).await {
-                Ok(()) => *lock(&slice.checked) = Some((token, Instant::now())),
-                Err(StoreError::Refused { why }) => {
-                    if core::mem::replace(&mut *lock(&slice.complaint), why.clone()) != why {
-                        tracing::warn!(%why, "the service does not lead to this process");
-                    }
-                }
-                Err(error) => {
-                    tracing::debug!(%error, "the service does not lead to this process yet");
-                }
+    pub(crate) async fn publish(
+        &self,
+        election: &ElectionName,
+        token: Token,
+    ) -> Result<(), StoreError> {
+        self.write(election, token, true).await?;
+        self.checked.get_or_try_init(|| self.check_service()).await.copied()
+    }
+
+    pub(crate) async fn retract(
+        &self,
+        election: &ElectionName,
+        token: Token,
+    ) -> Result<(), StoreError> {
+        self.write(election, token, false).await
+    }
+
+    /// Warns if the Service would not send its traffic to the slice alone.
+    async fn check_service(&self) -> Result<(), StoreError> {
+        let name = self.service();
+        let path = format!("/api/v1/namespaces/{}/services/{name}", self.leases.namespace);
+        let response = self.leases.api.get(&path).await?;
+        let spec = &response.body["spec"];
+        let has_port = |name: &str| {
+            let mut ports = spec["ports"].as_array().into_iter().flatten();
+            ports.any(|port| port["name"].as_str().unwrap_or_default() == name)
+        };
+        let why = match response.status {
+            StatusCode::NOT_FOUND => "it does not exist: create it, without a selector",
+            StatusCode::OK if spec["selector"].is_object() => {
+                "it has a selector, so other pods get traffic too: remove the selector"
             }
-        });
+            StatusCode::OK if !self.route.ports.iter().all(|(name, _)| has_port(name)) => {
+                "its ports have other names: give them as in web:http=8080"
+            }
+            // The right to read the Service is optional.
+            _ => return Ok(()),
+        };
+        tracing::warn!(%why, "the service {name} does not follow the leader");
+        Ok(())
     }
 
-    pub(crate) async fn leave(&self, election: &ElectionName, token: Token) {
-        if self.election.get() == Some(election) {
-            let left = timeout(FAREWELL, self.slice.write(token, false)).await;
-            tracing::debug!(?left, "the service is left");
-        }
-    }
-}
-
-impl Slice {
-    /// Makes the slice name this pod, or nobody, unless a later tenure has written it.
-    async fn write(&self, token: Token, leads: bool) -> Result<(), StoreError> {
+    /// Points the slice to this pod, or to none, unless a later tenure has written it.
+    async fn write(
+        &self,
+        election: &ElectionName,
+        token: Token,
+        is_leader: bool,
+    ) -> Result<(), StoreError> {
         let api = &self.leases.api;
         let name = format!("{}-leader", self.route.service);
-        let all = format!(
+        let collection = format!(
             "/apis/discovery.k8s.io/v1/namespaces/{}/endpointslices",
             self.leases.namespace
         );
-        let one = format!("{all}/{name}");
-        let rights = format!("create on endpointslices, and get and update on {name}");
-        for _ in 0..4 {
-            let found = api.get(&one).await?;
+        let item = format!("{collection}/{name}");
+        let rights = format!("create on endpointslices, and get, update and delete on {name}");
+        for _ in 0..MAX_ATTEMPTS {
+            let found = api.get(&item).await?;
             let (method, path, before) = match found.status {
-                StatusCode::OK => (Method::PUT, &one, found.body),
-                StatusCode::NOT_FOUND => (Method::POST, &all, json!({"metadata": {"name": name}})),
+                StatusCode::OK => (Method::PUT, &item, found.body),
+                // The slice's token was deleted with it, so only the Lease can fence this write.
+                StatusCode::NOT_FOUND
+                    if is_leader && !self.leases.is_current(election, token).await? =>
+                {
+                    return Ok(());
+                }
+                StatusCode::NOT_FOUND => {
+                    (Method::POST, &collection, json!({"metadata": {"name": name}}))
+                }
                 _ => return Err(api.refusal(&found, &rights)),
             };
-            let number =
-                |name| annotation(&before, name).and_then(|it| it.parse().ok()).map(Token::new);
-            if number(TOKEN) > Some(token) && leads {
+            let stored = |name| annotation(&before, name)?.parse().ok().map(Token::new);
+            if stored(TOKEN) > Some(token) && is_leader {
                 let why = format!(
-                    "{name} has a later token than {token}: if this lasts, delete that EndpointSlice"
+                    "{name} has a later token than {token}: if this persists, delete that EndpointSlice"
                 );
                 return Err(StoreError::Refused { why });
             }
-            if number(TOKEN) > Some(token) || number(ENDED) == Some(token) {
+            if stored(TOKEN) > Some(token) || stored(ENDED) == Some(token) {
                 return Ok(());
             }
-            let after = self.filled(before.clone(), token, leads);
+            let after = self.updated(before.clone(), token, is_leader);
             if after == before {
                 return Ok(());
             }
-            let answer = api.call(method, path, Some(&after)).await?;
-            match answer.status {
+            let response = api.call(method, path, Some(&after)).await?;
+            match response.status {
                 StatusCode::OK | StatusCode::CREATED => return Ok(()),
                 StatusCode::CONFLICT => {}
-                _ => return Err(api.refusal(&answer, &rights)),
+                _ => return Err(api.refusal(&response, &rights)),
             }
         }
-        Err(silent(&"others change the EndpointSlice all the time"))
+        Err(unavailable(&"too many conflicts while updating the EndpointSlice"))
     }
 
-    fn filled(&self, mut slice: Json, token: Token, leads: bool) -> Json {
+    fn updated(&self, mut slice: Json, token: Token, is_leader: bool) -> Json {
         annotate(&mut slice, TOKEN, Some(token.to_string()));
-        annotate(&mut slice, ENDED, (!leads).then(|| token.to_string()));
+        annotate(&mut slice, ENDED, (!is_leader).then(|| token.to_string()));
         let labels = &mut slice["metadata"]["labels"];
         labels["kubernetes.io/service-name"] = json!(self.route.service);
         labels["endpointslice.kubernetes.io/managed-by"] = json!("tenure");
@@ -157,9 +164,22 @@ impl Slice {
         slice["ports"] = ports
             .map(|(name, port)| json!({"name": name, "port": port, "protocol": "TCP"}))
             .collect();
-        let endpoint =
+        let mut endpoint =
             json!({"addresses": [self.address.to_string()], "conditions": {"ready": true}});
-        slice["endpoints"] = leads.then_some(endpoint).into_iter().collect();
+        if let Some(node) = &self.node {
+            endpoint["nodeName"] = json!(node);
+        }
+        let metadata = &mut slice["metadata"];
+        if let Some((name, uid)) = &self.pod {
+            let namespace = &self.leases.namespace;
+            endpoint["targetRef"] =
+                json!({"kind": "Pod", "namespace": namespace, "name": name, "uid": uid});
+            metadata["ownerReferences"] =
+                json!([{"apiVersion": "v1", "kind": "Pod", "name": name, "uid": uid}]);
+        } else if metadata.pointer("/ownerReferences/0/kind").is_some_and(|kind| kind == "Pod") {
+            metadata["ownerReferences"] = json!([]);
+        }
+        slice["endpoints"] = is_leader.then_some(endpoint).into_iter().collect();
         slice
     }
 }

@@ -1,4 +1,4 @@
-//! The port's operations as errands of the judges.
+//! The [`Backend`] implementation.
 
 use core::{future::poll_fn, pin::Pin, time::Duration};
 use std::{
@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, future::join_all, stream};
 use hyper::{Method, StatusCode};
 use serde_json::json;
 use tenure_core::{
@@ -22,25 +22,25 @@ use tokio::sync::Semaphore;
 use crate::{
     api::lock,
     clock,
-    leases::{Case, Leases},
+    leases::{LeaseEntry, Leases},
     object,
-    service::Service,
+    publisher::Publisher,
     watch::Watches,
 };
 
-/// Requests of one operation that are under way at once.
-const AT_ONCE: usize = 8;
-/// Events that are under way at once. Further ones are left out.
-const EVENTS: usize = 2;
+/// Maximum number of concurrent requests of one operation.
+const MAX_CONCURRENT_REQUESTS: usize = 8;
+/// Maximum number of Events in flight. Further ones are dropped.
+const MAX_PENDING_EVENTS: usize = 2;
 
 #[derive(Debug)]
 pub(crate) struct Kubernetes {
     leases: Arc<Leases>,
-    service: Option<Service>,
+    publishers: Vec<Publisher>,
     capabilities: Capabilities,
     watches: Mutex<Watches>,
-    /// What sessions have bid for and so may hold, with the token once that is known. No object
-    /// stands for a session, so its end must find them here.
+    /// The elections that each session contends for and may hold, with the token once it is known.
+    /// Kubernetes has no session object, so closing a session looks them up here.
     candidacies: Mutex<BTreeMap<(SessionId, ElectionName), Option<Token>>>,
     /// Closed when the Role allows no events.
     events: Arc<Semaphore>,
@@ -49,27 +49,37 @@ pub(crate) struct Kubernetes {
 impl Kubernetes {
     pub(crate) fn new(
         leases: Arc<Leases>,
-        service: Option<Service>,
+        publishers: Vec<Publisher>,
         capabilities: Capabilities,
     ) -> Self {
-        let (watches, candidacies) = Default::default();
-        let events = Arc::new(Semaphore::new(EVENTS));
-        Self { leases, service, capabilities, watches, candidacies, events }
+        let events = Arc::new(Semaphore::new(MAX_PENDING_EVENTS));
+        Self {
+            leases,
+            publishers,
+            capabilities,
+            watches: Mutex::default(),
+            candidacies: Mutex::default(),
+            events,
+        }
     }
 
     async fn run(&self, election: &ElectionName, wish: Wish) -> Result<Verdict, StoreError> {
-        let mut verdict = self.leases.run(&self.leases.case(election), wish).await?;
-        if !lock(&self.watches).cover(election) {
-            let (again, poll) = (&mut verdict.holding.again, self.leases.poll());
+        let mut verdict = self.leases.run(&self.leases.entry(election), wish).await?;
+        if !lock(&self.watches).covers(election) {
+            let poll = self.leases.poll();
+            let again = &mut verdict.holding.again;
             *again = Some(again.map_or(poll, |again| again.min(poll)));
         }
         Ok(verdict)
     }
 
-    async fn run_all(&self, wishes: Vec<(ElectionName, Wish)>) -> Result<Vec<Verdict>, StoreError> {
-        let errands = stream::iter(wishes)
+    async fn run_all(
+        &self,
+        requests: Vec<(ElectionName, Wish)>,
+    ) -> Result<Vec<Verdict>, StoreError> {
+        let operations = stream::iter(requests)
             .map(|(election, wish)| async move { self.run(&election, wish).await });
-        errands.buffered(AT_ONCE).try_collect().await
+        operations.buffered(MAX_CONCURRENT_REQUESTS).try_collect().await
     }
 
     async fn end(
@@ -82,50 +92,53 @@ impl Kubernetes {
         let key = (session, election);
         let release = self.run(&key.1, Wish::Release(session, token, successor));
         let held = token.or_else(|| lock(&self.candidacies).get(&key).copied().flatten());
-        let (verdict, ()) = tokio::join!(release, self.leave_service(&key.1, held));
+        let (verdict, ()) = tokio::join!(release, self.retract(&key.1, held));
         let released = verdict?.written;
         let mut candidacies = lock(&self.candidacies);
-        // A release that comes late is not about the tenure that the session has by now.
+        // A late release must not remove the session's newer tenure.
         if candidacies.get(&key).is_some_and(|known| *known == held) {
             candidacies.remove(&key);
         }
         Ok(released)
     }
 
-    async fn leave_service(&self, election: &ElectionName, token: Option<Token>) {
-        if let Some((service, token)) = self.service.as_ref().zip(token) {
-            service.leave(election, token).await;
+    async fn retract(&self, election: &ElectionName, token: Option<Token>) {
+        if let Some(token) = token {
+            join_all(self.publishers.iter().map(|publisher| publisher.retract(election, token)))
+                .await;
         }
     }
 
     /// A session that holds nothing has nothing to write. It only checks that the server responds,
     /// unless a response or an event of a watch has just shown that.
-    async fn renew_nothing(&self) -> Result<(), StoreError> {
+    async fn renew_idle_session(&self) -> Result<(), StoreError> {
         match self.leases.any_followed() {
             _ if self.leases.api.had_contact_within(self.leases.ttl.get() / 3) => {}
-            Some(case) => answered(self.leases.run(&case, Wish::Look).await)?,
+            Some(entry) => ignore_refusal(self.leases.run(&entry, Wish::Look).await)?,
             None => drop(self.leases.api.get("/version").await?),
         }
         // The registrar repeats a grant that a later renewal has overtaken: where writes are slow
         // and reads are not, it would do so for ever.
-        self.leases.bids.closed().await;
+        self.leases.acquisitions.closed().await;
         Ok(())
     }
 
-    /// Says on the Lease who leads, for `kubectl describe`. Nothing depends on it.
-    fn announce(&self, case: &Case, bid: &Bid, token: Token) {
+    /// Records an Event for `kubectl describe`, on a best-effort basis.
+    fn record_event(&self, entry: &LeaseEntry, bid: &Bid, token: Token) {
         let Ok(permit) = Arc::clone(&self.events).try_acquire_owned() else { return };
-        let Some(lease) = lock(&case.judge).lease().map(|it| Arc::clone(&it.document)) else {
+        let Some(lease) = lock(&entry.judge).lease().map(|lease| Arc::clone(&lease.document))
+        else {
             return;
         };
-        let (leases, now) = (Arc::clone(&self.leases), object::time_text(clock::stamp()));
+        let leases = Arc::clone(&self.leases);
+        let now = object::time_text(clock::stamp());
         let event = json!({
-            "metadata": {"generateName": format!("{:.50}", case.name.replace('.', "-")) + "-"},
+            "metadata": {"generateName": format!("{:.50}", entry.name.replace('.', "-")) + "-"},
             "involvedObject": {
                 "apiVersion": "coordination.k8s.io/v1",
                 "kind": "Lease",
                 "namespace": leases.namespace,
-                "name": case.name,
+                "name": entry.name,
                 "uid": lease["metadata"]["uid"],
             },
             "type": "Normal",
@@ -138,19 +151,19 @@ impl Kubernetes {
         });
         tokio::spawn(async move {
             let path = format!("/api/v1/namespaces/{}/events", leases.namespace);
-            let answer = leases.api.call(Method::POST, &path, Some(&event)).await;
-            if answer.is_ok_and(|answer| answer.status == StatusCode::FORBIDDEN) {
+            let response = leases.api.call(Method::POST, &path, Some(&event)).await;
+            if response.is_ok_and(|response| response.status == StatusCode::FORBIDDEN) {
                 permit.semaphore().close();
             }
         });
     }
 }
 
-/// Whether there was an answer: a refusal is one.
-fn answered<T>(result: Result<T, StoreError>) -> Result<(), StoreError> {
+/// Treats a refusal as success: the server did respond.
+fn ignore_refusal<T>(result: Result<T, StoreError>) -> Result<(), StoreError> {
     match result {
         Ok(_) | Err(StoreError::Refused { .. }) => Ok(()),
-        Err(silence) => Err(silence),
+        Err(error) => Err(error),
     }
 }
 
@@ -165,7 +178,7 @@ impl Backend for Kubernetes {
     }
 
     fn open(&self, session: SessionId, _: Ttl) -> Answer<'_, ()> {
-        // The session before this one may yet be closed. What older ones held runs out.
+        // The previous session may still be closed. The leases of older ones expire.
         lock(&self.candidacies).retain(|(of, _), _| of.number.saturating_add(1) >= session.number);
         Box::pin(async { Ok(()) })
     }
@@ -176,47 +189,48 @@ impl Backend for Kubernetes {
         let ends = stream::iter(elections)
             .map(move |(_, election)| self.end(session, election, None, None));
         Box::pin(async move {
-            // A release that is refused is no reason to keep the other elections.
-            let ended: Vec<_> = ends.buffer_unordered(AT_ONCE).collect().await;
-            ended.into_iter().try_for_each(answered)
+            // One refused release must not prevent the others.
+            let ended: Vec<_> = ends.buffer_unordered(MAX_CONCURRENT_REQUESTS).collect().await;
+            ended.into_iter().try_for_each(ignore_refusal)
         })
     }
 
     fn acquire(&self, bid: Bid) -> Answer<'_, Holding> {
         Box::pin(async move {
-            self.service.iter().try_for_each(|service| service.serves(&bid.election))?;
+            self.publishers.iter().try_for_each(|publisher| publisher.bind(&bid.election))?;
             let key = (bid.session, bid.election.clone());
             lock(&self.candidacies).entry(key.clone()).or_default();
             let holding = self.run(&bid.election, Wish::Acquire(bid.clone())).await?.holding;
             if let Some(token) = holding.token_of(bid.session)
                 && lock(&self.candidacies).insert(key, Some(token)) != Some(Some(token))
             {
-                self.announce(&self.leases.case(&bid.election), &bid, token);
-                self.service.iter().for_each(|service| service.lead(token));
+                self.record_event(&self.leases.entry(&bid.election), &bid, token);
+                self.publishers.iter().for_each(|publisher| publisher.publish(token));
             }
             Ok(holding)
         })
     }
 
     fn withdraw(&self, session: SessionId, election: ElectionName) -> Answer<'_, ()> {
-        // A grant whose answer was lost would hold up the others for a lease.
-        Box::pin(async move { answered(self.end(session, election, None, None).await) })
+        // A grant whose response was lost would block the others for a lease.
+        Box::pin(async move { ignore_refusal(self.end(session, election, None, None).await) })
     }
 
     fn renew(&self, _: SessionId, holds: Vec<Hold>) -> Answer<'_, Vec<ElectionName>> {
         Box::pin(async move {
             if holds.is_empty() {
-                return self.renew_nothing().await.map(|()| Vec::new());
+                return self.renew_idle_session().await.map(|()| Vec::new());
             }
             let asked = clock::moment();
-            let wishes =
+            let requests =
                 holds.iter().map(|hold| (hold.election.clone(), Wish::Renew(hold.clone(), asked)));
-            let verdicts = self.run_all(wishes.collect()).await?;
+            let verdicts = self.run_all(requests.collect()).await?;
             let mut lapsed = Vec::new();
             for (hold, verdict) in holds.into_iter().zip(verdicts) {
-                match verdict.written {
-                    true => self.service.iter().for_each(|service| service.lead(hold.token)),
-                    false => lapsed.push(hold.election),
+                if verdict.written {
+                    self.publishers.iter().for_each(|publisher| publisher.publish(hold.token));
+                } else {
+                    lapsed.push(hold.election);
                 }
             }
             Ok(lapsed)
@@ -232,9 +246,9 @@ impl Backend for Kubernetes {
     }
 
     fn look(&self, elections: Vec<ElectionName>) -> Answer<'_, Vec<Holding>> {
-        let wishes = elections.into_iter().map(|election| (election, Wish::Look)).collect();
+        let requests = elections.into_iter().map(|election| (election, Wish::Look)).collect();
         Box::pin(async move {
-            Ok(self.run_all(wishes).await?.into_iter().map(|it| it.holding).collect())
+            Ok(self.run_all(requests).await?.into_iter().map(|verdict| verdict.holding).collect())
         })
     }
 
@@ -262,8 +276,7 @@ impl Backend for Kubernetes {
     fn take(&self, slot: Slot) -> Answer<'_, Slot> {
         Box::pin(async move {
             let recorded = self.run(&slot.election, Wish::Take(slot.clone())).await?.slot;
-            recorded
-                .ok_or_else(|| crate::dial::silent(&"somebody has taken the slot out of the Lease"))
+            recorded.ok_or_else(|| crate::dial::unavailable(&"the slot was removed from the Lease"))
         })
     }
 

@@ -1,4 +1,4 @@
-//! Encryption of the connections with an API server.
+//! TLS for connections to the API server.
 
 use std::sync::Arc;
 
@@ -15,30 +15,30 @@ use rustls::{
 };
 use tenure_core::backend::{Pem, pem};
 
-use crate::config::{Access, Source};
+use crate::config::{ClusterConfig, Source};
 
-/// What connections are made with; `identity` is a certificate and its key.
+/// Builds the client configuration. `identity` is a certificate and its key.
 pub(crate) fn config(
-    access: &Access,
+    access: &ClusterConfig,
     identity: Option<&(Source, Source)>,
 ) -> Result<ClientConfig, String> {
     let provider = Arc::new(crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .map_err(|error| format!("TLS cannot be set up: {error}"))?;
-    let trusted = match &access.issuers {
+    let trusted = match &access.ca_certs {
         Some(source) => source.read(certificates)?,
-        None if access.trusts_anybody => Vec::new(),
+        None if access.skip_tls_verify => Vec::new(),
         None => rustls_native_certs::load_native_certs().certs,
     };
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(trusted.iter().cloned());
     let algorithms = provider.signature_verification_algorithms;
-    let verifier = Verifier { is_insecure: access.trusts_anybody, roots, trusted, algorithms };
+    let verifier = Verifier { is_insecure: access.skip_tls_verify, roots, trusted, algorithms };
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
     let Some((certificate, key)) = identity else { return Ok(builder.with_no_client_auth()) };
     let key = key.read(|bytes| {
-        // The parser's own words may quote the key.
+        // The parser's message could quote the key.
         let key =
             PrivateKeyDer::from_pem_slice(&pem(bytes, Pem::Key)?).map_err(|_| "is damaged")?;
         provider
@@ -46,8 +46,8 @@ pub(crate) fn config(
             .load_private_key(key)
             .map_err(|error| format!("cannot be used: {error}"))
     })?;
-    // Unchecked: `openssl x509 -req` makes certificates of version 1, which Kubernetes takes and
-    // rustls cannot read.
+    // Not validated: `openssl x509 -req` creates version 1 certificates, which Kubernetes accepts
+    // and rustls cannot parse.
     let identity = CertifiedKey::new(certificate.read(certificates)?, key);
     Ok(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))))
 }

@@ -1,10 +1,10 @@
-//! `k8s://[NAMESPACE][/PREFIX][?context=NAME&kubeconfig=FILE&service=NAME:PORT]`
+//! `k8s://[NAMESPACE][/PREFIX][?context=NAME&kubeconfig=FILE&service=NAME:PORT&label=KEY=VALUE]`
 
 use std::{path::PathBuf, str::FromStr};
 
 use tenure_core::backend::{ConnectError, StoreUrl};
 
-use crate::names;
+use crate::{label::Label, names};
 
 /// `web:8080`, or `web:http=8080,metrics=9090` for a Service whose ports have names.
 #[derive(Debug, PartialEq, Eq)]
@@ -17,16 +17,19 @@ impl FromStr for Route {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let form =
+        let syntax_error =
             || String::from("a service is NAME:PORT, as in web:8080 or web:http=8080,metrics=9090");
-        let (service, ports) = text.split_once(':').ok_or_else(form)?;
+        let (service, ports) = text.split_once(':').ok_or_else(syntax_error)?;
         names::label("the service", service)?;
         let port = |text: &str| {
             let (name, number) = match text.split_once('=') {
                 Some((name, number)) => names::label("the port", name).map(|()| (name, number))?,
                 None => ("", text),
             };
-            Ok((name.to_owned(), number.parse().ok().filter(|it| *it > 0).ok_or_else(form)?))
+            Ok((
+                name.to_owned(),
+                number.parse().ok().filter(|port| *port > 0).ok_or_else(syntax_error)?,
+            ))
         };
         Ok(Self {
             service: service.to_owned(),
@@ -35,35 +38,39 @@ impl FromStr for Route {
     }
 }
 
-/// What a URL says.
+/// A parsed URL.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Target {
-    /// None: that of the pod, or of the context.
+    /// Defaults to the namespace of the pod, or of the context.
     pub(crate) namespace: Option<String>,
     pub(crate) prefix: String,
     pub(crate) context: Option<String>,
     pub(crate) kubeconfig: Option<PathBuf>,
     pub(crate) service: Option<Route>,
+    pub(crate) label: Option<Label>,
 }
 
 impl Target {
     pub(crate) fn parse(url: &StoreUrl) -> Result<Self, ConnectError> {
         let refused = |why| url.refused(why);
-        let form = || {
+        let syntax_error = || {
             refused(String::from(
                 "write k8s://NAMESPACE or k8s://NAMESPACE/PREFIX. The server and the login are \
                  those of the pod, or of a kubeconfig: ?kubeconfig=FILE&context=NAME",
             ))
         };
         url.check()?;
-        let parts = url.parts().map_err(|_| form())?;
+        let parts = url.parts().map_err(|_| syntax_error())?;
         let namespace = match &parts.hosts[..] {
-            _ if parts.login.is_some() => return Err(form()),
+            _ if parts.login.is_some() => return Err(syntax_error()),
             [] => None,
             [host] if host.port.is_none() && !host.name.contains('.') => Some(host.name.clone()),
-            _ => return Err(form()),
+            _ => return Err(syntax_error()),
         };
-        namespace.iter().try_for_each(|it| names::label("the namespace", it)).map_err(refused)?;
+        namespace
+            .iter()
+            .try_for_each(|name| names::label("the namespace", name))
+            .map_err(refused)?;
         let prefix = parts.path.trim_end_matches('/').to_owned();
         if !prefix.is_empty() {
             names::label("the prefix", &prefix).map_err(refused)?;
@@ -77,13 +84,14 @@ impl Target {
                 "context" => target.context.replace(value).is_some(),
                 "kubeconfig" => target.kubeconfig.replace(value.into()).is_some(),
                 "service" => target.service.replace(value.parse().map_err(refused)?).is_some(),
+                "label" => target.label.replace(value.parse().map_err(refused)?).is_some(),
                 _ => {
-                    let known = "context, kubeconfig, service and require";
-                    return Err(refused(format!("it has another setting than {known}")));
+                    let known = "context, kubeconfig, service, label and require";
+                    return Err(refused(format!("unknown parameter; expected {known}")));
                 }
             };
             if was_given {
-                return Err(refused(format!("{name} is given twice: take one out")));
+                return Err(refused(format!("{name} is given twice: remove one")));
             }
         }
         Ok(target)
@@ -99,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn every_part_may_be_left_out() {
+    fn every_part_is_optional() {
         assert_eq!(parse("k8s://"), Ok(Target::default()));
         assert_eq!(parse("k8s:///shop/").unwrap().prefix, "shop");
         let all =
@@ -110,20 +118,23 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_meant_is_told_without_secrets() {
-        for (url, told) in [
+    fn invalid_urls_are_reported_without_secrets() {
+        for (url, expected) in [
             ("k8s://10.0.0.1:6443", "k8s://NAMESPACE"),
             ("k8s://me:hunter2@prod", "k8s://NAMESPACE"),
-            ("k8s://Prod", "small letters"),
+            ("k8s://Prod", "lowercase letters"),
             ("k8s://prod/a/b", "the prefix"),
-            ("k8s://prod?token=hunter2", "another setting"),
+            ("k8s://prod?token=hunter2", "unknown parameter"),
             ("k8s://prod?context=", "is empty"),
             ("k8s://?service=web", "NAME:PORT"),
             ("k8s://?service=web:0", "NAME:PORT"),
             ("k8s://?service=web:1&service=web:2", "twice"),
+            ("k8s://?label=leader", "KEY=VALUE"),
+            ("k8s://?label=role=a,b", "KEY=VALUE"),
+            ("k8s://?label=Example.com/role=leader", "KEY=VALUE"),
         ] {
             let why = parse(url).unwrap_err();
-            assert!(why.contains(told) && !why.contains("hunter2"), "{url}: {why}");
+            assert!(why.contains(expected) && !why.contains("hunter2"), "{url}: {why}");
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Watches, which show the judges each renewal as it happens.
+//! Watches, which deliver each renewal as it happens.
 //!
-//! Nothing rests on them but speed. So none resumes: each begins with the Leases as they are, and
-//! no version can be too old, or still to come.
+//! They affect only latency, not safety. So none resumes: each starts from the current state, and
+//! its version can be neither too old nor too new.
 
 use core::time::Duration;
 use std::{
@@ -22,15 +22,15 @@ use tokio::{
 };
 
 use crate::{
-    api::{self, LONGEST_ANSWER},
-    dial::silent,
-    leases::{Case, Leases},
+    api::{self, MAX_RESPONSE_BYTES},
+    dial::unavailable,
+    leases::{LeaseEntry, Leases},
 };
 
-/// Leases that get a watch and a connection each, which a Role can allow by name. Further ones
+/// How many Leases get their own watch and connection, which a Role can allow by name. Further ones
 /// share a watch of the whole namespace.
-const BY_NAME: usize = 4;
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+const MAX_NAMED_WATCHES: usize = 4;
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(crate) struct Watches {
@@ -39,12 +39,12 @@ pub(crate) struct Watches {
 }
 
 impl Watches {
-    pub(crate) fn add(&mut self, leases: &Arc<Leases>, case: &Case) {
-        if self.by_name.len() < BY_NAME {
-            let only = format!("&fieldSelector=metadata.name%3D{}", case.name);
+    pub(crate) fn add(&mut self, leases: &Arc<Leases>, entry: &LeaseEntry) {
+        if self.by_name.len() < MAX_NAMED_WATCHES {
+            let selector = format!("&fieldSelector=metadata.name%3D{}", entry.name);
             self.by_name
-                .entry(case.election.clone())
-                .or_insert_with(|| Watch::start(leases, &only));
+                .entry(entry.election.clone())
+                .or_insert_with(|| Watch::start(leases, &selector));
         } else if self.of_namespace.is_none() {
             self.of_namespace = Some(Watch::start(leases, ""));
         }
@@ -55,13 +55,13 @@ impl Watches {
         self.of_namespace.take_if(|_| was_last);
     }
 
-    /// Whether changes of this election are told.
-    pub(crate) fn cover(&self, election: &ElectionName) -> bool {
+    /// Whether an open watch covers this election.
+    pub(crate) fn covers(&self, election: &ElectionName) -> bool {
         self.by_name
             .get(election)
             .into_iter()
             .chain(&self.of_namespace)
-            .any(|it| it.is_open.load(Relaxed))
+            .any(|watch| watch.is_open.load(Relaxed))
     }
 }
 
@@ -72,22 +72,23 @@ struct Watch {
 }
 
 impl Watch {
-    fn start(leases: &Arc<Leases>, only: &str) -> Self {
+    fn start(leases: &Arc<Leases>, selector: &str) -> Self {
         let is_open = Arc::new(AtomicBool::new(false));
-        let (leases, open) = (Arc::clone(leases), Arc::clone(&is_open));
-        let path = format!("{}?watch=true{only}", leases.path());
+        let leases = Arc::clone(leases);
+        let open = Arc::clone(&is_open);
+        let path = format!("{}?watch=true{selector}", leases.path());
         let task = tokio::spawn(async move {
-            let mut pause = leases.poll();
+            let mut backoff = leases.poll();
             loop {
-                let ended = listen(&leases, &path, &open).await;
+                let ended = run_watch(&leases, &path, &open).await;
                 tracing::debug!(?ended, "a watch of Leases has ended");
                 open.store(false, Relaxed);
                 // Many Roles for client-go allow no watch.
-                pause = match ended {
-                    Err(StoreError::Refused { .. }) => (pause * 2).min(LONGEST_PAUSE),
+                backoff = match ended {
+                    Err(StoreError::Refused { .. }) => (backoff * 2).min(MAX_BACKOFF),
                     _ => leases.poll().min(Duration::from_millis(500)),
                 };
-                sleep(pause).await;
+                sleep(backoff).await;
             }
         });
         Self { is_open, task: task.abort_handle() }
@@ -100,32 +101,34 @@ impl Drop for Watch {
     }
 }
 
-async fn listen(leases: &Leases, path: &str, is_open: &AtomicBool) -> Result<(), StoreError> {
+async fn run_watch(leases: &Leases, path: &str, is_open: &AtomicBool) -> Result<(), StoreError> {
     let (head, mut body) = leases.api.stream(path).await?.into_parts();
     if head.status != StatusCode::OK {
         return Err(StoreError::Refused { why: head.status.to_string() });
     }
     is_open.store(true, Relaxed);
-    let (date, mut pending) = (api::date(&head.headers), Vec::new());
-    // A connection that has died looks like a Lease that nobody holds.
+    let date = api::date(&head.headers);
+    let mut pending = Vec::new();
+    // A dead connection is as silent as a vacant Lease, so reconnect after a while.
     while let Ok(Some(frame)) = timeout(leases.ttl.get() * 2, body.frame()).await {
-        let Ok(data) = frame.map_err(|it| silent(&it))?.into_data() else { continue };
+        let Ok(data) = frame.map_err(|error| unavailable(&error))?.into_data() else { continue };
         for piece in data.split_inclusive(|byte| *byte == b'\n') {
             pending.extend_from_slice(piece);
-            if pending.len() > LONGEST_ANSWER {
-                return Err(silent(&"an event has no end"));
+            if pending.len() > MAX_RESPONSE_BYTES {
+                return Err(unavailable(&"a watch event is too large"));
             }
             if !piece.ends_with(b"\n") {
                 continue;
             }
-            let mut event: Json = serde_json::from_slice(&pending).map_err(|it| silent(&it))?;
+            let mut event: Json =
+                serde_json::from_slice(&pending).map_err(|error| unavailable(&error))?;
             pending.clear();
             let is_deleted = match event["type"].as_str() {
                 Some("ADDED" | "MODIFIED") => false,
                 Some("DELETED") => true,
-                _ => return Err(silent(&event["object"]["message"])),
+                _ => return Err(unavailable(&event["object"]["message"])),
             };
-            leases.told(event["object"].take(), is_deleted, date);
+            leases.on_watch_event(event["object"].take(), is_deleted, date);
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Kubeconfigs as people have them.
+//! Tests with kubeconfigs as users write and save them.
 
 use super::*;
 
@@ -20,22 +20,22 @@ users:
     token: hunter2
 ";
 
-fn found(dir: &Path, files: &[&[u8]], context: Option<&str>) -> Result<Access, String> {
+fn found(dir: &Path, files: &[&[u8]], context: Option<&str>) -> Result<ClusterConfig, String> {
     let mut kubeconfigs = vec![dir.join("missing")];
     for (at, content) in files.iter().enumerate() {
         kubeconfigs.push(dir.join(at.to_string()));
         fs::write(dir.join(at.to_string()), content).unwrap();
     }
     let target = Target { context: context.map(String::from), ..Target::default() };
-    find(&target, &Surroundings { kubeconfigs, ..Surroundings::default() })
+    find(&target, &Environment { kubeconfigs, ..Environment::default() })
 }
 
 #[test]
-fn however_it_was_saved_it_means_the_same() {
+fn encoding_and_style_do_not_matter() {
     let dir = tempfile::tempdir().unwrap();
     let clean = found(dir.path(), &[PLAIN.as_bytes()], None).unwrap();
     assert_eq!(clean.namespace, "shop");
-    assert_eq!(clean.issuers, Some(Source::File(dir.path().join("certs/ca.crt"))));
+    assert_eq!(clean.ca_certs, Some(Source::File(dir.path().join("certs/ca.crt"))));
     let windows = PLAIN.replace('\n', "\r\n");
     let wide = |bytes: fn(u16) -> [u8; 2]| {
         format!("\u{feff}{windows}").encode_utf16().flat_map(bytes).collect::<Vec<_>>()
@@ -65,7 +65,7 @@ fn however_it_was_saved_it_means_the_same() {
 }
 
 #[test]
-fn of_several_files_the_first_counts_that_has_a_name() {
+fn first_file_with_a_name_wins() {
     let dir = tempfile::tempdir().unwrap();
     let first = b"users: [{name: me, user: {tokenFile: token}}]\nclusters: null\n\
                   contexts: [{name: bare, context: {cluster: one}}]";
@@ -87,9 +87,9 @@ fn no_token_goes_over_plain_http() {
 }
 
 #[test]
-fn what_cannot_be_used_is_told_without_secrets() {
+fn errors_do_not_leak_secrets() {
     let dir = tempfile::tempdir().unwrap();
-    for (good, bad, told) in [
+    for (good, bad, expected) in [
         ("token: hunter2", "token: \"hunter2", "is not YAML in line"),
         ("token: hunter2", "auth-provider: {config: {id-token: hunter2}}", "exec plugin"),
         ("token: hunter2", "client-key-data: hunter2", "needs both"),
@@ -100,7 +100,7 @@ fn what_cannot_be_used_is_told_without_secrets() {
         (PLAIN, "hunter2", "is it the right file?"),
     ] {
         let why = found(dir.path(), &[PLAIN.replace(good, bad).as_bytes()], None).unwrap_err();
-        assert!(why.contains(told) && !why.contains("hunter2"), "{bad}: {why}");
+        assert!(why.contains(expected) && !why.contains("hunter2"), "{bad}: {why}");
     }
     assert!(found(dir.path(), &[], None).unwrap_err().contains("there is no kubeconfig"));
 }
@@ -109,7 +109,7 @@ fn what_cannot_be_used_is_told_without_secrets() {
 fn a_pod_needs_its_service_account() {
     let dir = tempfile::tempdir().unwrap();
     let server = Some((String::from("fd00::1"), String::from("443")));
-    let pod = Surroundings { server, account: dir.path().into(), ..Surroundings::default() };
+    let pod = Environment { server, account: dir.path().into(), ..Environment::default() };
     assert!(find(&Target::default(), &pod).unwrap_err().contains("automountServiceAccountToken"));
     fs::write(dir.path().join("namespace"), "shop\n").unwrap();
     let access = find(&Target::default(), &pod).unwrap();

@@ -7,17 +7,15 @@ use tenure_core::{
     backend::{StoreError, judge::Reply},
 };
 
-use super::{Case, Leases};
-use crate::object::{self, Document};
-
-const RUNS: &str = "tenure/runs";
+use super::{LeaseEntry, Leases};
+use crate::object::{self, Document, RUNS};
 
 impl Leases {
     pub(crate) async fn run_record(
         &self,
         election: ElectionName,
     ) -> Result<Option<Vec<u8>>, StoreError> {
-        Ok(self.document(&self.case(&election)).await?.as_ref().and_then(record_of))
+        Ok(self.document(&self.entry(&election)).await?.as_ref().and_then(record_of))
     }
 
     pub(crate) async fn replace_run_record(
@@ -26,21 +24,21 @@ impl Leases {
         expected: Option<Vec<u8>>,
         record: String,
     ) -> Result<bool, StoreError> {
-        let case = self.case(&election);
-        let document = self.document(&case).await?.ok_or_else(|| StoreError::Refused {
-            why: format!("the Lease {} was deleted", case.name),
+        let entry = self.entry(&election);
+        let document = self.document(&entry).await?.ok_or_else(|| StoreError::Refused {
+            why: format!("the Lease {} was deleted", entry.name),
         })?;
         if record_of(&document) != expected {
             return Ok(false);
         }
         let mut updated = (*document).clone();
         object::annotate(&mut updated, RUNS, Some(record));
-        let path = format!("{}/{}", self.path(), case.name);
-        Ok(matches!(self.write(&case, Method::PUT, &path, &updated).await?, Reply::Written(_)))
+        let path = format!("{}/{}", self.path(), entry.name);
+        Ok(matches!(self.write(&entry, Method::PUT, &path, &updated).await?, Reply::Written(_)))
     }
 
-    async fn document(&self, case: &Case) -> Result<Option<Document>, StoreError> {
-        Ok(match self.read(case).await? {
+    async fn document(&self, entry: &LeaseEntry) -> Result<Option<Document>, StoreError> {
+        Ok(match self.read(entry).await? {
             Reply::Read(lease) => lease.map(|lease| lease.document),
             Reply::Written(_) | Reply::Conflict => None,
         })

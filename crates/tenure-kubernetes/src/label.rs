@@ -1,0 +1,180 @@
+//! A label on the leader's pod.
+//!
+//! A leader first marks its pod with a claim, then lists all claims, and then confirms that it still
+//! holds the Lease. Only after that does it remove the other claims with their labels and set its
+//! own label, each on the condition that the pod is unchanged since the list. So a successor sees
+//! the claim of every predecessor that may still write, and removing it makes that write fail.
+
+use core::{fmt, str::FromStr};
+use std::sync::Arc;
+
+use hyper::{Method, StatusCode};
+use serde_json::{Value as Json, json};
+use tenure_core::{ElectionName, Token, backend::StoreError};
+
+use crate::{
+    dial::unavailable,
+    leases::{Leases, MAX_ATTEMPTS},
+    names,
+    publisher::pod_variable,
+};
+
+const RIGHTS: &str = "get, list and patch on pods";
+
+/// `KEY=VALUE`.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Label {
+    key: String,
+    value: String,
+}
+
+impl FromStr for Label {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let is_name = |name: &str| {
+            name.len() <= 63
+                && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+                && name.ends_with(|c: char| c.is_ascii_alphanumeric())
+                && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+        };
+        let is_key = |key: &str| match key.split_once('/') {
+            Some((prefix, name)) => names::is_subdomain(prefix) && is_name(name),
+            None => is_name(key),
+        };
+        let (key, value) = text
+            .split_once('=')
+            .filter(|(key, value)| is_key(key) && is_name(value))
+            .ok_or("a label is KEY=VALUE in the syntax of Kubernetes, as in role=leader")?;
+        Ok(Self { key: key.to_owned(), value: value.to_owned() })
+    }
+}
+
+impl fmt::Display for Label {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}={}", self.key, self.value)
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct PodLabel {
+    label: Label,
+    /// The path of the pods in this pod's namespace.
+    pods: String,
+    pod: String,
+    leases: Arc<Leases>,
+}
+
+impl PodLabel {
+    pub(crate) fn new(label: Label, namespace: &str, leases: Arc<Leases>) -> Result<Self, String> {
+        let pod = pod_variable("POD_NAME").filter(|name| names::is_subdomain(name)).ok_or(
+            "a label needs the name of this pod in POD_NAME: add env: [{name: POD_NAME, valueFrom: \
+             {fieldRef: {fieldPath: metadata.name}}}] to the container",
+        )?;
+        Ok(Self { label, pods: format!("/api/v1/namespaces/{namespace}/pods"), pod, leases })
+    }
+
+    pub(crate) fn label(&self) -> &Label {
+        &self.label
+    }
+
+    /// The key of the claim, a label whose value is the token. It differs between elections, so
+    /// that their leaders can all have `role=leader`.
+    fn claim_key(&self, election: &ElectionName) -> String {
+        let lease = &self.leases.entry(election).name;
+        let scope = format!("{}/{lease}/{}", self.leases.namespace, self.label.key);
+        format!("tenure/claim-{:016x}", names::hash(&scope))
+    }
+
+    pub(crate) async fn publish(
+        &self,
+        election: &ElectionName,
+        token: Token,
+    ) -> Result<(), StoreError> {
+        let claim = self.claim_key(election);
+        let is_own = |pod: &&Json| pod["metadata"]["name"] == self.pod;
+        'retry: for _ in 0..=MAX_ATTEMPTS {
+            let list = self.get(&format!("{}?labelSelector={claim}", self.pods)).await?;
+            let claimants = list["items"].as_array().map_or(&[][..], Vec::as_slice);
+            let own = claimants.iter().find(is_own);
+            let Some(own) = own.filter(|pod| has_label(pod, &claim, &token.to_string())) else {
+                self.claim(&claim, token).await?;
+                continue;
+            };
+            if claimants.len() == 1 && has_label(own, &self.label.key, &self.label.value) {
+                return Ok(());
+            }
+            if !self.leases.is_current(election, token).await? {
+                return self.retract(election, token).await;
+            }
+            for other in claimants.iter().filter(|pod| !is_own(pod)) {
+                if !self.patch(other, json!({&claim: null, &self.label.key: null})).await? {
+                    continue 'retry;
+                }
+            }
+            if self.patch(own, json!({&self.label.key: self.label.value})).await? {
+                return Ok(());
+            }
+        }
+        Err(unavailable(&"too many conflicts while labelling the pod"))
+    }
+
+    async fn claim(&self, claim: &str, token: Token) -> Result<(), StoreError> {
+        let pod = self.own_pod().await?;
+        let labels = &pod["metadata"]["labels"];
+        let key = &self.label.key;
+        // Removing a label of the pod template could detach the pod from its controller.
+        if labels[claim].is_null() && !labels[key].is_null() {
+            let why = format!("the pod already has a label {key}: choose a key that it lacks");
+            return Err(StoreError::Refused { why });
+        }
+        self.patch(&pod, json!({claim: token.to_string(), key: null})).await.map(drop)
+    }
+
+    pub(crate) async fn retract(
+        &self,
+        election: &ElectionName,
+        token: Token,
+    ) -> Result<(), StoreError> {
+        let claim = self.claim_key(election);
+        for _ in 0..MAX_ATTEMPTS {
+            let pod = self.own_pod().await?;
+            if !has_label(&pod, &claim, &token.to_string())
+                || self.patch(&pod, json!({&claim: null, &self.label.key: null})).await?
+            {
+                return Ok(());
+            }
+        }
+        Err(unavailable(&"too many conflicts while removing the pod's label"))
+    }
+
+    async fn own_pod(&self) -> Result<Json, StoreError> {
+        self.get(&format!("{}/{}", self.pods, self.pod)).await
+    }
+
+    async fn get(&self, path: &str) -> Result<Json, StoreError> {
+        let response = self.leases.api.get(path).await?;
+        match response.status {
+            StatusCode::OK => Ok(response.body),
+            _ => Err(self.leases.api.refusal(&response, RIGHTS)),
+        }
+    }
+
+    /// Changes labels; null removes one. Returns false if the pod has changed or is gone.
+    async fn patch(&self, pod: &Json, labels: Json) -> Result<bool, StoreError> {
+        let metadata = &pod["metadata"];
+        let path = format!("{}/{}", self.pods, metadata["name"].as_str().unwrap_or_default());
+        let patch =
+            json!({"metadata": {"resourceVersion": metadata["resourceVersion"], "labels": labels}});
+        let response = self.leases.api.call(Method::PATCH, &path, Some(&patch)).await?;
+        match response.status {
+            StatusCode::OK => Ok(true),
+            StatusCode::CONFLICT | StatusCode::NOT_FOUND => Ok(false),
+            _ => Err(self.leases.api.refusal(&response, RIGHTS)),
+        }
+    }
+}
+
+fn has_label(pod: &Json, key: &str, value: &str) -> bool {
+    pod["metadata"]["labels"][key] == value
+}
